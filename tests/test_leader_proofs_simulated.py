@@ -9,13 +9,12 @@ import pytest
 from sprawl.handlers.served_by import Coordinated
 from sprawl.node.services import APIS
 from sprawl.quorum.elections import Election, ElectionType, Reassignment
-from sprawl.reporting.alerts import Alerts, Readings
-from sprawl.reporting.conditions import built_in
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import Record, build_batch
+from tests.alerts.staged import holding
 from tests.handlers.access_world import codes, filled
 from tests.test_slow_disks_simulated import patient_connections, play, services_of  # noqa: F401
 from tools.simulate.clients import TOPIC, ClientLinks
@@ -282,12 +281,8 @@ def test_alert_and_events_name_the_node_that_is_cut_off_and_its_return():
         for link in links_of(busy, first, [second]):
             link.tcp_blocked = True
         await asyncio.sleep(15)
-        cuts = services_of(busy.controller).network.cuts
-        [change] = Alerts(built_in()).evaluate(
-            Readings(0.0, cut_off={max(cuts.cut_off): cuts.others(max(cuts.cut_off))})
-        )
-        assert change.alert.name == "SprawlNetworkCut"
-        assert all(f"broker {member.node_id}" in change.text(0.0) for member in (first, second))
+        [alert] = holding("SprawlNetworkCut", {"services": services_of(busy.controller)})
+        assert all(f"broker {member.node_id}" in alert.text for member in (first, second))
         busy.cluster.world.links.heal()
         await busy.until(busy.is_whole, 40)
         (began,), (ended,) = await busy.events("cut-off"), await busy.events("cut-over")

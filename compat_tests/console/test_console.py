@@ -8,24 +8,26 @@ import re
 import threading
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import asdict, replace
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 from urllib.request import Request, urlopen
 from uuid import UUID
 
+import msgspec
 import pytest
 
 from compat_tests import brokers
-from sprawl.api.diagnosis import incident_json
+from sprawl.contract.events import ClusterEvent
+from sprawl.contract.verdicts import VerdictKind
 from sprawl.operations.disks import Disk
-from sprawl.operations.doctor import Facts, diagnose
-from sprawl.operations.incidents import incidents_of
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.layout import Placed
 from sprawl.operations.loads import load_row
-from sprawl.reporting.alerts import ActiveCondition, Alerts, Readings
-from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
+from tests.alerts.staged import holding, verdict_of
 from tools.bench.sprawl_server import SprawlServer
 from tools.console.pretended_cluster import PretendedCluster, served
 from tools.ports import free_port
@@ -342,26 +344,27 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
     """A lost broker, a full disk, a lagging group, a partition without a leader, and a wrong setting. The texts are
     those of the doctor and of the alerts."""
     cluster = PretendedCluster()
-    growing = "group billing is 90 s behind in orders.placed; add consumers"
-    readings = Readings(
-        0.0,
-        leaderless=1,
-        homes_of_leaderless=(4,),
-        lost_brokers=(4,),
-        disk_full=True,
-        applications={"SprawlLagGrowing": [ActiveCondition("billing/orders.placed", 90.0, growing)]},
-        too_few_replicas={"orders.placed": (3, 2)},
-    )
-    alerts = Alerts(built_in())
-    for now in (0.0, 1.0, 1000.0):
-        alerts.evaluate(replace(readings, now=now))
-    firing = [
-        {**asdict(each), "node": 2, "for_seconds": 70.0, "docs": f"docs/alerts.md#{each.name}"}
-        for each in alerts.firing
-    ]
-    cluster.answers["/v1/alerts"] = lambda of="node": firing
     lone = Placed("orders.placed", UUID(int=1), 0, -1, 1, (4,), (4,), internal=False)
+    growing = verdict_of(
+        VerdictKind.TOO_SLOW, cause="group billing is 90 s behind in orders.placed", step="add consumers"
+    )
+    values = {
+        "cluster.leaderless()": [lone],
+        "cluster.lost()": (4,),
+        "cluster.too_few_replicas()": {"orders.placed": (3, 2)},
+        "services.logs.full": True,
+        "free_bytes()": 0,
+        "health.warnings()": [growing],
+    }
+    names = ("PartitionsLeaderless", "BrokerLost", "DiskFull", "TooFewReplicas", "LagGrowing")
+    firing = [
+        msgspec.structs.replace(alert, node=2, for_seconds=70.0)
+        for name in names
+        for alert in holding(f"Sprawl{name}", values)
+    ]
+    cluster.answers["/v1/alerts"] = lambda of="node": msgspec.to_builtins(firing)
     facts = Facts(
+        alerts=firing,
         active=(1, 2),
         fenced=(4,),
         placed=(lone, replace(lone, partition=1, leader=1, replicas=(1, 2), in_sync=(1, 2), topic="stock.placed")),
@@ -372,9 +375,7 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         lags={"billing": 200_000},
         settings={"stock.placed": {"min.insync.replicas": "2"}},
     )
-    found = [
-        incident_json(each) for each in incidents_of(diagnose(facts), [{"kind": "fenced", "broker": 4, "time": 1}])
-    ]
+    found = msgspec.to_builtins(incidents_of(diagnose(facts), [ClusterEvent(kind="fenced", broker=4, time=1)]))
     incidents: list[Any] = []
     cluster.answers["/v1/incidents"] = lambda checks="all": incidents
     brokers_now, health = cluster.ask("/v1/brokers"), cluster.ask("/v1/cluster")
@@ -390,6 +391,7 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         page.open(f"{url}/console/")
         page.shows("Broker 4 is down since 1970", "it has stopped", "start broker 4 with its data directory")
         page.shows("1 partition without a leader: clients cannot write or read there (orders.placed-0)")
+        page.shows("alerts that fire for this: SprawlBrokerLost, SprawlPartitionsLeaderless")
         page.shows("/data", "full: writes are refused", "delete other files")
         page.shows("200,000 records behind", "sprawl-admin group describe billing --members")
         page.shows("min.insync.replicas=2 with 2 replicas", "--set min.insync.replicas=1")

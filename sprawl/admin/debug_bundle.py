@@ -16,13 +16,17 @@ from dataclasses import asdict
 from functools import partial
 from typing import Any, Final
 
+import msgspec
+
 from sprawl import __version__
 from sprawl.admin.http_api import address_at, read_page
 from sprawl.admin.session import Session, Target
+from sprawl.contract.diagnosis import Finding
+from sprawl.contract.events import ListedEvent
 from sprawl.operations.configs import describe_settings, topic_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.doctor import diagnose
-from sprawl.operations.doctor_facts import facts_of
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.examination import facts_of
 from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.operations.events import events
 from sprawl.operations.group_lags import group_lags
@@ -59,7 +63,10 @@ class DebugBundle:
         if isinstance(value, str):
             text = redacted(value)
         else:
-            text = json.dumps(without_secrets(value), indent=1, ensure_ascii=False, default=str) + "\n"
+            text = (
+                json.dumps(without_secrets(msgspec.to_builtins(value, enc_hook=str)), indent=1, ensure_ascii=False)
+                + "\n"
+            )
         data = text.encode("utf-8", "replace")
         most = min(self._most_bytes_of_file, self._left)
         if len(data) > most:
@@ -219,11 +226,11 @@ class BundleContents:
             topics[each.topic].setdefault("partitions", []).append(partition)
         return list(topics.values())
 
-    async def _events(self) -> list[dict[str, Any]]:
+    async def _events(self) -> list[ListedEvent]:
         return [each async for each in events(self._session, last=_EVENTS, follow=False, kinds=())]
 
-    async def _findings(self) -> list[dict[str, Any]]:
-        return [asdict(each) for each in diagnose(await facts_of(self._session))]
+    async def _findings(self) -> list[Finding]:
+        return diagnose(await facts_of(self._session))
 
 
 async def _as_dicts(work: Awaitable[Iterable[Any]]) -> list[dict[str, Any]]:

@@ -100,6 +100,11 @@ def all_cells(row: object) -> Cells:
     return cells
 
 
+def flat_rows(rows: Sequence[R], output: Output | None, cells: Callable[[R], Cells]) -> Sequence[object]:
+    """Returns the structs for JSON and YAML, and their cells otherwise. Scripts rely on the order of CSV's columns."""
+    return rows if chosen(output) in (Output.JSON, Output.YAML) else list(map(cells, rows))
+
+
 def chosen(output: Output | None) -> Output:
     if output is not None:
         return output

@@ -20,6 +20,8 @@ from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
+from sprawl.contract.alerts import Alert
+from sprawl.contract.verdicts import Verdict
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.port_probe import is_port_closed
@@ -205,12 +207,11 @@ class Session:
     def now_ms(self) -> int:
         return self._runtime.clock.wall_ms()
 
-    async def alerts(self) -> list[dict[str, Any]] | None:
+    async def alerts(self) -> list[Alert] | None:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
-        found: list[dict[str, Any]] = await self.http("GET", "/v1/alerts?of=cluster")
-        return found
+        return await self.http("GET", "/v1/alerts?of=cluster", answer=list[Alert])
 
     async def loads(self) -> list[dict[str, Any]] | None:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
@@ -229,17 +230,16 @@ class Session:
             return None
         return backup
 
-    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
+    async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
         seconds = None if group is None else min(self._timeout, _VERDICT_SECONDS)
         query = "" if group is None else f"?{urlencode({'group': group})}"
         try:
-            verdicts: list[dict[str, Any]] = await self.http("GET", f"/v1/verdicts{query}", timeout=seconds)
+            return await self.http("GET", f"/v1/verdicts{query}", timeout=seconds, answer=list[Verdict])
         except OlderNodeError:
             return None
-        return verdicts
 
     async def is_port_closed(self, host: str, port: int) -> bool:
         """Lets the connected node try too, because a broker's address may lead nowhere from this machine."""

@@ -11,26 +11,27 @@ import itertools
 import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import replace
-from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
 
 import msgspec
 
+from sprawl.alerts.brokers import unwatched_alert
 from sprawl.api.declarations import CLIENT_ID, Caller
 from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
+from sprawl.contract.alerts import ALERTS, Alert
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.coordinators.topic import CoordinatorKind
-from sprawl.groups.health.verdict import Verdict
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import ALERTS, BACKUP, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, VERDICTS, WAITING
+from sprawl.handlers.local_queries import BACKUP, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, WAITING
 from sprawl.node.services import APIS, Services
-from sprawl.operations.alerts import merged, unwatched_alert
+from sprawl.operations.alerts import merged
 from sprawl.operations.backup import NO_BACKUP, backup_row
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.loads import inactive_row, load_row
@@ -329,12 +330,12 @@ class CallerQueries:
     def must_offer(self, request: type[Request]) -> None:
         """Does nothing, because this node knows all requests."""
 
-    async def alerts(self) -> list[dict[str, Any]]:
-        """Raises `ApiError` if the caller may not describe the cluster."""
-        answers, silent = await self._cluster.by_node(self._cluster.active_nodes(), self._caller, ALERTS)
-        self.missed.update(silent)
-        unwatched = await self._unwatched([node for node, alerts in answers.items() if not alerts])
-        return merged([*answers.values(), [*map(unwatched_alert, unwatched)]], self._cluster.silences(), self.now_ms())
+    async def alerts(self) -> list[Alert]:
+        """Returns the alerts of all nodes. Raises `ApiError` if the caller may not describe the cluster."""
+        answers = await self._cluster.calls.ask(ALERTS, NoQuery(), self._caller)
+        self.missed.update(answers.silent)
+        unwatched = await self._unwatched([node for node, alerts in answers.by_node.items() if not alerts])
+        return merged([*answers.rows(), *map(unwatched_alert, unwatched)], self._cluster.silences(), self.now_ms())
 
     async def _unwatched(self, nodes: Sequence[int]) -> list[int]:
         """Returns the nodes that check no alerts. Before version 0.2.0, nodes without --http or a webhook do not.
@@ -376,18 +377,17 @@ class CallerQueries:
                 leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
         return backup_row(answers, nodes, leaderless, left_out)
 
-    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]]:
-        """Leaves out groups whose coordinator does not answer, or is of an earlier release."""
-        cluster, rows = self._cluster, []
-        nodes = cluster.active_nodes() if group is None else [await self.coordinator(group)]
-        answers, missing = await cluster.by_node(nodes, self._caller, VERDICTS, group=group)
-        self.missed.update(await self.silent(missing) if missing else ())
-        async for answer in in_turns(itertools.chain(*answers.values()), _VERDICTS_PER_TURN):
-            verdict = msgspec.convert(answer, Verdict)
-            if verdict.key is not None and cluster.readers.hides_key(self._caller, verdict.topic):
-                verdict = replace(verdict, key=None)
-            rows.append(msgspec.to_builtins(verdict) | {"message": verdict.full_message})
-        return sorted(rows, key=itemgetter("group", "topic"))
+    async def verdicts(self, group: str | None = None) -> list[Verdict]:
+        """Returns verdicts, without the groups whose coordinator does not answer or is of an earlier release."""
+        nodes = None if group is None else [await self.coordinator(group)]
+        answers = await self._cluster.calls.ask(VERDICTS, VerdictQuery(group), self._caller, nodes=nodes)
+        self.missed.update(await self.silent(answers.silent) if answers.silent else ())
+        verdicts = []
+        async for verdict in in_turns(answers.rows(), _VERDICTS_PER_TURN):
+            if verdict.key is not None and self._cluster.readers.hides_key(self._caller, verdict.topic):
+                verdict = msgspec.structs.replace(verdict, key=None)
+            verdicts.append(msgspec.structs.replace(verdict, cause=verdict.full_cause))
+        return sorted(verdicts, key=lambda verdict: (verdict.group, verdict.topic))
 
     async def is_port_closed(self, host: str, port: int) -> bool:
         return await is_port_closed(self._cluster.runtime.network, host, port)

@@ -143,5 +143,5 @@ def _schema(kind: JsonType, *, in_request: bool = False) -> dict[str, Any]:
         schema["required"] = [
             name for name, field in kind.fields.items() if not (field.has_default if in_request else field.is_omittable)
         ]
-        schema["additionalProperties"] = False
+        schema["additionalProperties"] = kind.spec.is_open
     return schema

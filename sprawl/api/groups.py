@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated, Any, Final
 from uuid import UUID
 
 from sprawl.api.declarations import ONLY_PLAN, ApiCall, HttpRoutes, Parameter, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import INT64, array, integer, nullable, number, obj, text
-from sprawl.groups.health.verdict import VerdictKind, VerdictLevel
+from sprawl.api.shapes import INT64, array, integer, nullable, obj, text
+from sprawl.contract.verdicts import Verdict
 from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceOutcome
 from sprawl.handlers.local_queries import BEFORE_SEEK, LAG_SECONDS, REBALANCE_NOW, REBALANCES
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
@@ -106,27 +106,6 @@ REBALANCE = obj(
     }
 )
 REBALANCE_ORDER = obj({}, {"member": text("Remove this member first. It must join again.", minLength=1), **ONLY_PLAN})
-VERDICT = obj(
-    {
-        "group": text(),
-        "topic": text(),
-        "kind": text("Later releases may add kinds.", enum=[str(kind) for kind in VerdictKind]),
-        "level": text("A `warning` raises an alert.", enum=[str(level) for level in VerdictLevel]),
-        "message": text("The evidence."),
-        "remedy": nullable("string", "The next step; null if there is nothing to do."),
-        "command": nullable("string", "Command of the next step, ready to run; null if the step has none."),
-        "key": nullable("string", "The hot key; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."),
-        "transactional_id": nullable("string", "The transaction that the group waits for; null: none, or hidden."),
-        "behind_seconds": number("Age of the oldest unread record; 0 if the group is not behind."),
-        "loses_in_seconds": nullable("number", "Time until retention deletes an unread record; null: not foreseen."),
-        "done_in_seconds": nullable("number", "Time until the group has caught up; null: it does not catch up."),
-        "markers": array(
-            obj({"partition": integer(), "committed": integer(), "until": integer("The offset behind them.")}),
-            "Transaction markers that follow a committed offset. They are no lag.",
-        ),
-    }
-)
-_ONLY_GROUP: Final = Parameter("group", text(), "Only verdicts on this group. Default: on all groups.", "")
 
 
 _TIME: Final = "time"
@@ -176,11 +155,13 @@ class GroupRoutes(HttpRoutes):
             async for group in in_turns(await all_groups(self._cluster.of(call.caller), silent))
         ]
 
-    @route("GET", "/v1/verdicts", array(VERDICT), query=(_ONLY_GROUP,), problems=(404,))
-    async def list_verdicts(self, call: ApiCall) -> list[dict[str, Any]]:
+    @route("GET", "/v1/verdicts", problems=(404,))
+    async def list_verdicts(
+        self, call: ApiCall, group: Annotated[str, "Only verdicts on this group. Default: on all groups."] = ""
+    ) -> list[Verdict]:
         """Health of each group in each of its topics: well, or the cause and the next step."""
         cluster = self._cluster.of(call.caller)
-        verdicts = await cluster.verdicts(call.query["group"] or None)
+        verdicts = await cluster.verdicts(group or None)
         call.silent.update(cluster.missed)
         return verdicts
 

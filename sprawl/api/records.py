@@ -16,12 +16,10 @@ from sprawl.api.problems import Problem, problem_of
 from sprawl.api.shapes import INT32, INT64, array, boolean, integer, nullable, obj, text
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, redrive
-from sprawl.operations.events import read_events
 from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.record_lines import Content, RecordLine
 from sprawl.operations.record_reading import refusal_for
 from sprawl.operations.record_writing import Writer
-from sprawl.quorum.image import EVENTS_TOPIC
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import size_of
 from sprawl.reading.left_out import LeftOut
@@ -88,19 +86,6 @@ READ = obj(
         "end_offset": integer("End of the committed records."),
     }
 )
-EVENT = {
-    "type": "object",
-    "properties": {
-        "id": text(),
-        "time": integer("Milliseconds since the epoch."),
-        "node": integer(),
-        "kind": text(),
-        "subject": text(),
-        "reason": text(),
-    },
-    "required": ["id", "time", "kind", "subject"],
-    "additionalProperties": True,
-}
 _LETTER = obj({"partition": integer(minimum=0, maximum=INT32), "offset": integer(minimum=0, maximum=INT64)})
 RETURNED = obj(
     {
@@ -231,14 +216,6 @@ class RecordRoutes(HttpRoutes):
         await redrive(cluster, returns, in_thread)
         rows = (planned.row() for planned in returns)
         return [{name: row[name] for name in RETURNED["properties"]} for row in rows]  # reasons may quote masked fields
-
-    @route("GET", "/v1/events", array(EVENT), query=(_LIMIT,))
-    async def list_events(self, call: ApiCall) -> list[dict[str, Any]]:
-        """Automatic actions of the cluster with their reasons, latest last."""
-        if EVENTS_TOPIC not in self._cluster.services.image().topics:
-            return []
-        events = read_events(self._cluster.of(call.caller), last=call.query["limit"], follow=False, kinds=())
-        return [event async for event in events]
 
 
 async def read_partition(

@@ -1,4 +1,4 @@
-"""Judges the groups that this node coordinates, and reports the verdicts as metrics, alerts and events."""
+"""Judges the groups that this node coordinates, and reports the verdicts as metrics and events."""
 
 from __future__ import annotations
 
@@ -7,18 +7,19 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Final
 
+from sprawl.contract.diagnosis import Level
+from sprawl.contract.verdicts import Verdict
 from sprawl.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, EventLog
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.health.activity import member_facts
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupEvent, GroupFacts, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.groups.health.verdict import ALERTS, UnreadLoss, Verdict, VerdictLevel
+from sprawl.groups.health.losses import UnreadLoss
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.quorum.image import MetadataImage
-from sprawl.reporting.alerts import ActiveCondition
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
@@ -52,7 +53,7 @@ class GroupHealth:
             "sprawl_consumergroup_warning",
             "1 for each group and topic whose verdict is a warning.",
             ("consumergroup", "topic", "verdict"),
-            lambda: [((verdict.group, verdict.topic, str(verdict.kind)), 1) for verdict in self._warnings()],
+            lambda: [((verdict.group, verdict.topic, str(verdict.kind)), 1) for verdict in self.warnings()],
         )
         registry.table(
             "sprawl_consumergroup_loses_in_seconds",
@@ -123,17 +124,5 @@ class GroupHealth:
                 ]
                 self._events.note(kind, f"group {group}", reason, offsets=offsets)
 
-    def _warnings(self) -> list[Verdict]:
-        return [verdict for verdict in self.verdicts if verdict.level is VerdictLevel.WARNING]
-
-    def conditions(self) -> Mapping[str, Sequence[ActiveCondition]]:
-        """Returns the warnings by the name of their alert. Logs and webhooks get no keys, because these are data."""
-        by_alert: defaultdict[str, list[ActiveCondition]] = defaultdict(list)
-        for verdict in self._warnings():
-            message = verdict.message if verdict.key is not None else verdict.full_message
-            text = f"{message}; {verdict.remedy}" + (f" (`{verdict.command}`)" if verdict.command else "")
-            subject = f"{verdict.group}/{verdict.topic}"
-            by_alert[ALERTS[verdict.kind]].append(
-                ActiveCondition(subject, verdict.behind_seconds, text, verdict.command)
-            )
-        return by_alert
+    def warnings(self) -> list[Verdict]:
+        return [verdict for verdict in self.verdicts if verdict.level is Level.WARNING]

@@ -13,10 +13,11 @@ from asyncio.tasks import sleep
 from collections import Counter as Counts
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
-from itertools import chain
 from typing import TYPE_CHECKING, Final
 
+from sprawl.alerts.brokers import not_started
+from sprawl.alerts.catalog import RULES
+from sprawl.alerts.rule import AlertKind
 from sprawl.collectors.cluster import ClusterMetrics
 from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.collectors.group_health import GroupHealth
@@ -26,10 +27,12 @@ from sprawl.collectors.partitions import PartitionMetrics, measure_delays, measu
 from sprawl.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.collectors.unread_records import UnreadRecords
 from sprawl.config.http_settings import AlertSilence, silenced_until
+from sprawl.contract.alerts import Alert
+from sprawl.contract.diagnosis import THIS_NODE
 from sprawl.gossip.members import GossipMember, State
-from sprawl.reporting.alerts import NODE, Alert, AlertChange, Alerts, AudibleAlerts, ClusterSize, Readings
+from sprawl.reporting.alerts import ActiveCondition, Alerts, AlertState, AudibleAlerts
 from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.conditions import DiskFilling, built_in
+from sprawl.reporting.disk_filling import DiskFilling
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
@@ -55,6 +58,8 @@ _MANY_LAGS: Final = 5000
 
 
 class Watch:
+    """Measures a node. The conditions in `sprawl.alerts` read its public attributes, `services` above all."""
+
     def __init__(
         self,
         registry: Registry,
@@ -68,11 +73,15 @@ class Watch:
         reasons why listeners keep theirs, `gossip` the members that gossip knows."""
         self._registry = registry
         self._runtime = runtime
-        self._loop_use = loop_use
-        self._certificates = certificates
-        self._refused_certificates = refused_certificates
-        self._filling = DiskFilling()
-        self.alerts = Alerts(built_in(self._filling))
+        self.loop_use = loop_use
+        self.certificates = certificates
+        self.refused_certificates = refused_certificates
+        self.filling = DiskFilling()
+        self.alerts = Alerts()
+        self.start_step = ""
+        """Step for which the start of this node waits; empty once clients are served."""
+        self.harm: Mapping[HarmKind, Sequence[ActiveCondition]] = dict.fromkeys(HarmKind, ())
+        self._conditions = {rule.kind: rule.new_condition() for rule in RULES.values()}
         self._audible = AudibleAlerts()
         self._webhook: Webhook | None = None
         self.client_metrics_export: ClientMetricsExport | None = None
@@ -86,8 +95,8 @@ class Watch:
     def installed(self, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:
         """Registers the metrics of the services. Call it before clients are served."""
         registry, clock = self._registry, self._runtime.clock
-        self._services, self._installed = services, True
-        services.disks.days_until_full = self._filling.days_left
+        self.services, self._installed = services, True
+        services.disks.days_until_full = self.filling.days_left
         self.traffic = Traffic(
             registry,
             services.image,
@@ -101,7 +110,7 @@ class Watch:
             registry,
             services.producer_traffic,
             self.traffic,
-            self._loop_use,
+            self.loop_use,
             clock.monotonic,
             turns=listeners.turns,
             latency_ms=lambda: services.settings.broker(services.image()).sprawl_capacity_latency_ms,
@@ -152,7 +161,7 @@ class Watch:
             "sprawl_link_findings",
             "Lasting findings of `link verify` for which an operator must act. The controller reports them.",
             ("link",),
-            lambda: [((link,), len(findings)) for link, findings in self._link_findings().items()],
+            lambda: [((link,), len(findings)) for link, findings in services.mirrors.lasting_findings().items()],
         )
         self.foreseen: ExpectedLoadMetrics | None = None
         if services.balancer.load_monitor is not None:
@@ -161,8 +170,7 @@ class Watch:
         self._register_node_metrics(services, listeners)
 
     def watch_start(self, step: Callable[[], str], webhook: Webhook | None = None) -> None:
-        """Call it before the node starts, because a start may wait for other nodes without end. `step` returns what it
-        waits for."""
+        """Raises an alert if the start does not end. Call it before the start. `step` returns what that waits for."""
         self._webhook = webhook
         if webhook is not None:
             self._tasks.append(asyncio.create_task(webhook.run(), name="alert webhook"))
@@ -171,14 +179,16 @@ class Watch:
     async def _look_at_start(self, step: Callable[[], str]) -> None:
         while True:
             await sleep(LOOK_SECONDS)
-            self._report(self.alerts.evaluate(Readings(self._runtime.clock.monotonic(), start_step=step())))
+            self.start_step = step()
+            self._report(self._evaluate([not_started.kind]))
 
     def start(self, otel: OtelExport | None = None) -> None:
-        """Call it once clients are served. Starts the tasks, but none before `installed`."""
+        """Starts the tasks, but none before `installed`. Call it once clients are served."""
         if self._starting is not None:
             self._starting.cancel()
             self._starting = None
-            self._report(self.alerts.evaluate(Readings(self._runtime.clock.monotonic())))
+            self.start_step = ""
+            self._report(self._evaluate([not_started.kind]))
         if self._installed:
             self._tasks.append(asyncio.create_task(self._run(), name="watch"))
             if otel is not None:
@@ -192,22 +202,31 @@ class Watch:
 
     async def measure(self) -> None:
         """Takes all measurements once, evaluates the alerts and reports their changes."""
-        self._services.monitoring.history.load = self.load.measure()
-        self._services.used_capacity.fullness = self.load.latest.full
+        self.services.monitoring.history.load = self.load.measure()
+        self.services.used_capacity.fullness = self.load.latest.full
         await finish_in_turns(self.traffic.updating())
-        self.traffic.forget_deleted(self._services.image())
-        self._services.monitoring.history.note_traffic(
+        self.traffic.forget_deleted(self.services.image())
+        self.services.monitoring.history.note_traffic(
             self._runtime.clock.wall_ms(),
             {name: (each.bytes_in, each.bytes_out, each.records_in) for name, each in self.traffic.topics.items()},
         )
         await self._measure_groups()
         await self.transactions.measure()
         await self.quotas.measure()
-        changes = self.alerts.evaluate(await self._readings())
-        self._services.monitoring.history.alerts = self.alerts.firing
+        self.ailments = await finish_in_turns(self.partitions.counting_ailments())
+        clock = self._runtime.clock
+        self.harm = self.services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000)
+        self.filling.note(clock.monotonic(), self.free_bytes())
+        changes = self._evaluate(self._conditions)
+        self.services.diagnosis.alerts = self.alerts.firing
         self._report(changes)
         for change in changes:
             self._record(change)
+
+    def _evaluate(self, kinds: Iterable[AlertKind]) -> list[AlertState]:
+        node = self.services.identity.node_id if self._installed else -1
+        holding = ((kind.alert(node, held), kind.after) for kind in kinds for held in self._conditions[kind](self))
+        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding)
 
     async def _measure_groups(self) -> None:
         """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
@@ -217,19 +236,19 @@ class Watch:
         lags = await self.lag.measure()
         await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown)
         self._unread.wanted_keys = self.health.wanted_keys
-        self._services.monitoring.verdicts.latest = self.health.verdicts
-        self._services.monitoring.history.note_lags(
+        self.services.diagnosis.verdicts = self.health.verdicts
+        self.services.monitoring.history.note_lags(
             self._runtime.clock.wall_ms(),
             ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
         )
 
-    def _report(self, changes: Sequence[AlertChange]) -> None:
+    def _report(self, changes: Sequence[AlertState]) -> None:
         """Writes the changes to the log, and sends them to the webhook."""
         now = self._runtime.clock.monotonic()
         for change in changes:
             level, state = (logging.WARNING, "firing") if change.firing else (logging.INFO, "resolved")
-            log.log(level, "alert %s %s: %s", change.alert.name, state, change.text(now))
+            log.log(level, "alert %s %s: %s", change.alert.kind, state, change.text(now))
         if self._webhook is not None:
             audible = self._audible.changes(self.alerts.firing, self._is_silenced)
             self._webhook.notify(audible, now, self._runtime.clock.wall_ms())
@@ -237,87 +256,18 @@ class Watch:
     def _is_silenced(self, alert: Alert) -> bool:
         if not self._installed:
             return False
-        entries = self._services.settings.broker(self._services.image()).sprawl_alerts_silenced
+        entries = self.services.settings.broker(self.services.image()).sprawl_alerts_silenced
         silences = map(AlertSilence.parse, entries)
-        return silenced_until(silences, alert.name, alert.subject, self._runtime.clock.wall_ms()) is not None
+        return silenced_until(silences, alert.kind, alert.subject, self._runtime.clock.wall_ms()) is not None
 
-    def _record(self, change: AlertChange) -> None:
+    def _record(self, change: AlertState) -> None:
         """Adds the alert to the events of the cluster."""
         alert = change.alert
-        subject = f"node {self._services.identity.node_id}" if alert.subject == NODE else alert.subject
-        kind, severity = "alert" if change.firing else "alert-over", str(alert.severity)
-        now, events = self._runtime.clock.monotonic(), self._services.metadata.events
-        duration = {} if change.firing else {"seconds": round(now - alert.since)}
-        events.note(kind, subject, change.text(now), alert=alert.name, severity=severity, **duration)
-
-    def _link_findings(self) -> dict[str, list[str]]:
-        verifier = self._services.mirrors.verifier
-        alerts = {} if verifier is None else verifier.alerts()
-        return {link: [str(finding) for finding in findings] for link, findings in alerts.items()}
-
-    async def _readings(self) -> Readings:
-        ailments = await finish_in_turns(self.partitions.counting_ailments())
-        scaling, tables = self._services.balancer.scaling, self._services.tables.service
-        mirrors, tiering = self._services.mirrors.service, self._services.tiers.service
-        region, diskless = (None, None) if tiering is None else (tiering.second_region, tiering.diskless)
-        leaderless, lost = self.cluster.leaderless(), set(self.cluster.lost())
-        clock = self._runtime.clock
-        cuts = self._services.network.cuts
-        return Readings(
-            now=self._runtime.clock.monotonic(),
-            under_replicated=ailments.under_replicated,
-            under_min_isr=ailments.under_min_isr,
-            leaderless=len(leaderless),
-            homes_of_leaderless=tuple(
-                sorted(lost.intersection(chain.from_iterable(each.replicas for each in leaderless)))
-            ),
-            lost_brokers=tuple(sorted(lost)),
-            cut_off={broker: cuts.others(broker) for broker in sorted(cuts.cut_off)},
-            too_few_replicas=self.cluster.too_few_replicas(),
-            offline_replicas=ailments.offline,
-            quorum_voters=len(self._services.quorum.voters),
-            quorum_margin=self.cluster.margin(),
-            without_controller=self._services.records.lifecycle.seconds_without_controller,
-            free_bytes=self._disk(self._runtime.files.free_bytes),
-            total_bytes=self._disk(self._runtime.files.total_bytes),
-            clock_in_doubt=self._runtime.clock.in_doubt and not self._runtime.clock.jumped_likely,
-            clock_alone=self._runtime.clock.memory is not None,
-            clock_ahead_ms=self._runtime.clock.ahead_ms,
-            disk_full=self._services.logs.full,
-            slow_disks=self._services.disks.slow_disks(),
-            sync_ms=None if self._services.disks.is_slow else self._services.disks.sync_ms,
-            loop_lag=self._loop_use().longest_lag,
-            load=self.load.latest,
-            small_batches=self.load.small_batches,
-            applications={
-                **self.health.conditions(),
-                **self._services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000),
-            },
-            late_transactions=self.transactions.late(),
-            stuck_share_groups={
-                f"group {group}, {topic}-{index}": str(stuck)
-                for (group, topic, index), stuck in self._services.shares.partitions.stuck().items()
-            },
-            late_deliveries={} if (delays := self._services.delays.service) is None else delays.late(),
-            lost_letters=self._services.shares.dead_letters.lost_recently(),
-            partition_cores={} if self.foreseen is None else self.foreseen.hottest(),
-            size=None
-            if scaling.advice is None
-            else ClusterSize(scaling.nodes, scaling.advice.nodes, scaling.advice.reason),
-            tier_lag=None if self.tiers is None else self.tiers.lag_bytes(),
-            backup=None if tiering is None else tiering.backup,
-            second_region_lag=None if region is None else region.behind.bytes,
-            journal_waits=0.0 if diskless is None else diskless.writer.waiting_seconds,
-            certificates=self._certificates(),
-            refused_certificates=self._refused_certificates(),
-            connections_full=self._services.listeners.admission.full,
-            throttled=self.quotas.throttled,
-            table_lags={} if tables is None else tables.lags(),
-            link_findings=self._link_findings(),
-            link_lags={} if mirrors is None else mirrors.lags(),
-            stopped_mirrors={} if mirrors is None else mirrors.stopped(),
-            left_behind={} if mirrors is None else mirrors.left_behind(),
-        )
+        subject = f"node {self.services.identity.node_id}" if alert.is_about(THIS_NODE) else alert.subject
+        kind, severity = "alert" if change.firing else "alert-over", str(alert.level)
+        now, events = self._runtime.clock.monotonic(), self.services.metadata.events
+        duration = {} if change.firing else {"seconds": round(now - change.since)}
+        events.note(kind, subject, change.text(now), alert=alert.kind, severity=severity, **duration)
 
     async def _run(self) -> None:
         while True:
@@ -331,7 +281,7 @@ class Watch:
 
     async def _until_next_look(self, seconds: float) -> None:
         """Waits for so long, or until the disk is full, because that alert must not wait."""
-        logs = self._services.logs
+        logs = self.services.logs
         if logs.full:
             await sleep(seconds)
             return
@@ -340,7 +290,7 @@ class Watch:
                 await logs.until_full()
 
     def _register_node_metrics(self, services: Services, listeners: Listeners) -> None:
-        registry, files = self._registry, self._runtime.files
+        registry = self._registry
         name = "kafka_server_socket_server_metrics_connection_count"
         registry.gauges_by("listener", name, "Open connections.", listeners.connections)
         registry.gauge(
@@ -352,14 +302,14 @@ class Watch:
             "sprawl_alerts_firing",
             "Alerts of this node that are firing.",
             ("alertname", "severity"),
-            lambda: Counts((each.name, str(each.severity)) for each in self.alerts.firing).items(),
+            lambda: Counts((state.alert.kind, str(state.alert.level)) for state in self.alerts.firing).items(),
         )
         registry.gauges_by(
             "harm",
             "sprawl_harmful_clients",
             "Clients whose records are refused, that make new producers or connections all the time, or whose "
             "certificates expire.",
-            lambda: {kind.name.lower(): sum(alert.name == kind for alert in self.alerts.firing) for kind in HarmKind},
+            lambda: {str(kind): len(clients) for kind, clients in self.harm.items()},
         )
         registry.gauges_by("state", "sprawl_gossip_members", "Members known by gossip.", self._members)
         registry.gauge(
@@ -381,17 +331,16 @@ class Watch:
             lambda: sum(each.log.size_bytes for each in services.records.partitions),
         )
         expiry = "Seconds until the certificate of a listener expires."
-        registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self._certificates)
+        registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self.certificates)
         registry.table(
             "sprawl_certificate_refused",
             "1 for each listener that keeps its certificate, because it cannot use the new one in its file.",
             ("listener",),
-            lambda: [((name,), 1) for name in self._refused_certificates()],
+            lambda: [((name,), 1) for name in self.refused_certificates()],
         )
         registry.gauge("sprawl_store_memory_bytes", "Bytes of records in memory.", lambda: services.logs.budget.used)
-        free, total = partial(self._disk, files.free_bytes), partial(self._disk, files.total_bytes)
-        registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", free)
-        registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", total)
+        registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", self.free_bytes)
+        registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
         registry.gauge(
             "sprawl_disk_sync_seconds",
             "Mean time of a sync in the last seconds, or the age of a sync that does not end.",
@@ -427,8 +376,14 @@ class Watch:
         counts = Counts(state for _, state in self._gossip())
         return {state.name.lower(): counts[state] for state in State}
 
+    def free_bytes(self) -> int | None:
+        return self._disk(self._runtime.files.free_bytes)
+
+    def total_bytes(self) -> int | None:
+        return self._disk(self._runtime.files.total_bytes)
+
     def _disk(self, measure: Callable[[str], int]) -> int | None:
         try:
-            return measure(self._services.logs.directory)
+            return measure(self.services.logs.directory)
         except OSError:
             return None

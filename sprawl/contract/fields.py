@@ -31,6 +31,8 @@ class Spec:
     pattern: str = ""
     format: str = ""
     deprecated: bool = False
+    is_open: bool = False
+    """True: an answer may have further fields than its struct."""
 
 
 Omittable: TypeAlias = T | UnsetType

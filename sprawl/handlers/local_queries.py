@@ -7,15 +7,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from heapq import nlargest
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
-import msgspec
-
 from sprawl.groups.coordinator import GroupCoordinator
-from sprawl.groups.health.verdict import Verdict
 from sprawl.groups.rebalance_history import Rebalance, RebalanceMember
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
@@ -30,12 +27,10 @@ from sprawl.security.access import (
     Authorizer,
     Operation,
     Requester,
-    Resource,
     ResourceType,
     check_access,
     group,
     topic,
-    transaction,
 )
 from sprawl.share.share_partition import DeliverySummary
 from sprawl.share.share_partitions import SharePartitions
@@ -55,8 +50,6 @@ TRAFFIC: Final = "traffic"
 LAGS: Final = "lags"
 LAG_HISTORY: Final = "lag-history"
 LAG_SECONDS: Final = "lag-seconds"
-ALERTS: Final = "alerts"
-VERDICTS: Final = "verdicts"
 LOAD: Final = "load"
 BACKUP: Final = "backup"
 DISK: Final = "disk"
@@ -206,7 +199,7 @@ def _segment(segment: SegmentLocations) -> dict[str, Any]:
 
 
 class HistoryQueries:
-    """Recent traffic, load and alerts of this node, and the lag of the groups that it coordinates."""
+    """Recent traffic and load of this node, and the lag of the groups that it coordinates."""
 
     def __init__(self, history: NodeHistory, authorizer: Authorizer, node_id: int, now: Callable[[], float]) -> None:
         """`now` returns monotonic time in seconds."""
@@ -243,23 +236,6 @@ class HistoryQueries:
         lags = self._history.lag_seconds.get(self._described_group(requester, given), {})
         return [(topic, partition, seconds) for (topic, partition), seconds in lags.items()]
 
-    async def alerts(self, requester: Requester, _: Mapping[str, Any]) -> list[Any]:
-        """Returns the alerts that fire on this node. Raises `ApiError`."""
-        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return [
-            {
-                "node": self._node_id,
-                "name": alert.name,
-                "severity": str(alert.severity),
-                "subject": alert.subject,
-                "for_seconds": round(self._now() - alert.since, 3),
-                "value": alert.value,
-                "text": alert.text,
-                "command": alert.command,
-            }
-            for alert in self._history.alerts
-        ]
-
     async def load(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any] | None:
         """Returns the fields of `NodeLoad`; None if nothing watches this node. Raises `ApiError`."""
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
@@ -271,32 +247,6 @@ class HistoryQueries:
         name = str(arguments["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return name
-
-
-class VerdictQueries:
-    """The verdicts on the groups that this node coordinates."""
-
-    def __init__(self, authorizer: Authorizer) -> None:
-        self._authorizer = authorizer
-        self.latest: Sequence[Verdict] = ()
-
-    async def verdicts(self, requester: Requester, arguments: Mapping[str, Any]) -> list[Any]:
-        """Returns the verdicts on the groups and topics that the requester may describe: all, or those of a `group`."""
-
-        def may(operation: Operation, resource: Resource) -> bool:
-            return self._authorizer.authorize(requester, operation, resource, quiet=True)
-
-        name, rows = arguments.get("group"), []
-        async for verdict in in_turns(verdict for verdict in self.latest if name in (None, verdict.group)):
-            if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
-                continue
-            shown = verdict
-            if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
-                shown = replace(shown, key=None)
-            if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
-                shown = replace(shown, transactional_id=None, command=None)
-            rows.append(msgspec.to_builtins(shown))
-        return rows
 
 
 class TopicActivityQueries:

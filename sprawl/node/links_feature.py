@@ -16,7 +16,7 @@ from sprawl.config.identity import secret_in
 from sprawl.handlers.forwarder import ask_controller
 from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
-from sprawl.links.verify.findings import NodeFindings, RecordRange
+from sprawl.links.verify.findings import LinkFinding, NodeFindings, RecordRange
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -140,6 +140,10 @@ class LinksFeature(NodeFeature):
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(verifier.run())
             await service.run(self._changed)
+
+    def lasting_findings(self) -> Mapping[str, Sequence[LinkFinding]]:
+        """Returns the findings of each link for which an operator must act. Only the controller has some."""
+        return {} if self.verifier is None else self.verifier.alerts()
 
     def _secrets(self) -> LinkSecrets:
         from sprawl.links.secrets import LinkSecrets

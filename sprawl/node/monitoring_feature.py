@@ -11,7 +11,6 @@ from typing import Any, Final
 from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.local_queries import (
-    ALERTS,
     BACKUP,
     BEFORE_SEEK,
     DELIVERIES,
@@ -25,12 +24,10 @@ from sprawl.handlers.local_queries import (
     TOPIC_ACTIVITY,
     TOPIC_WRITERS,
     TRAFFIC,
-    VERDICTS,
     WAITING,
     HistoryQueries,
     LocalQueries,
     TopicActivityQueries,
-    VerdictQueries,
 )
 from sprawl.handlers.telemetry import TelemetryHandlers
 from sprawl.handlers.unread_queries import OPEN_TRANSACTIONS, UNREAD, UnreadQueries
@@ -81,7 +78,6 @@ class MonitoringFeature(NodeFeature):
         activity = TopicActivityQueries(lambda: records.partitions, node.image, self.history, access, clock)
         self._node, self._authorizer = node, access
         self._tiers = tiers
-        self.verdicts = VerdictQueries(access)
         unread = UnreadQueries(records.partitions.find, tiers.segments, transactions.service.coordinator, node.runtime)
         self._for_nodes: Mapping[str, Callable[[Mapping[str, Any]], Awaitable[Any]]] = {
             UNREAD: unread.unread,
@@ -90,12 +86,10 @@ class MonitoringFeature(NodeFeature):
         for name in self._for_nodes:
             rpc.add(name, partial(self._answer_node, name), any_node=True)
         for name, method in {
-            VERDICTS: self.verdicts.verdicts,
             TRAFFIC: history.traffic,
             LAGS: history.lags,
             LAG_HISTORY: history.lag_history,
             LAG_SECONDS: history.lag_seconds,
-            ALERTS: history.alerts,
             LOAD: history.load,
             BACKUP: self._backup,
             REBALANCES: local.rebalances,

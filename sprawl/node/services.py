@@ -18,6 +18,7 @@ from sprawl.handlers.proven_answers import proven
 from sprawl.node.balancer_feature import BalancerFeature
 from sprawl.node.delays_feature import DelaysFeature
 from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
+from sprawl.node.diagnosis_feature import DiagnosisFeature
 from sprawl.node.disks_feature import DisksFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
@@ -84,6 +85,7 @@ class Services(NodeParts):
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, shares, groups, transactions)
+        self.diagnosis = DiagnosisFeature(self, metadata)
         serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (
             *serving,

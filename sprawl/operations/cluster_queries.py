@@ -11,6 +11,8 @@ from typing import Any, Protocol, TypeVar
 
 import typing_extensions
 
+from sprawl.contract.alerts import Alert
+from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
@@ -72,7 +74,7 @@ class ClusterQueries(Protocol):
         """Raises `ClusterRefusedError` if brokers do not announce this request."""
         ...
 
-    async def alerts(self) -> list[dict[str, Any]] | None:
+    async def alerts(self) -> list[Alert] | None:
         """Returns the alerts that fire on all nodes, as `GET /v1/alerts` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.
@@ -93,7 +95,7 @@ class ClusterQueries(Protocol):
         """
         ...
 
-    async def verdicts(self, group: str | None = None) -> list[dict[str, Any]] | None:
+    async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
         """Returns the verdicts on a group or on all, as `GET /v1/verdicts` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.

@@ -11,8 +11,11 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final, NamedTuple
 
+import msgspec
+
+from sprawl.contract.events import ClusterEvent, ListedEvent
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import describe_settings
@@ -28,19 +31,24 @@ _REMEMBERED: Final = 1000
 _LOOK_EVERY: Final = 1.0
 
 
+class EventRecord(NamedTuple):
+    event: ClusterEvent
+    whole: object
+    """The stored JSON, with the further fields of the event's kind."""
+
+
 async def events(
     cluster: ClusterQueries, *, last: int, follow: bool, kinds: tuple[str, ...]
-) -> AsyncGenerator[dict[str, Any], None]:
+) -> AsyncGenerator[ListedEvent, None]:
     """Returns the events of `read_events` with the fields that all events have."""
     async with aclosing(read_events(cluster, last=last, follow=follow, kinds=kinds)) as stream:
-        async for event in stream:
-            row = {name: event.get(name) for name in ("id", "time", "node", "kind", "subject", "reason")}
-            yield {**row, "time": time_text(event["time"])}
+        async for event, _ in stream:
+            yield ListedEvent(event.id, time_text(event.time), event.node, event.kind, event.subject, event.reason)
 
 
 async def read_events(
     cluster: ClusterQueries, *, last: int, follow: bool, kinds: tuple[str, ...]
-) -> AsyncGenerator[dict[str, Any], None]:
+) -> AsyncGenerator[EventRecord, None]:
     """Returns the last events, of these kinds if any are named. With `follow`, also returns those to come."""
     position = await _place(cluster, StartPosition(tail=_SEARCHED if kinds else last))
     if position is None:
@@ -55,14 +63,14 @@ async def read_events(
     reader = Reader(cluster, position, committed=True, largest=LARGEST_RECORD)
     async with aclosing(reader.records(follow=follow)) as records:
         async for _, record in records:
-            event = parsed_event(bytes(record.value or b"{}"))
-            if event is None or ("id" in event and str(event["id"]) in known):
+            stored = parsed_event(bytes(record.value or b"{}"))
+            if stored is None or stored.event.id in known:
                 continue
-            known[str(event.get("id"))] = None
+            known[str(stored.event.id)] = None
             if len(known) > _REMEMBERED:
                 del known[next(iter(known))]
-            if not kinds or event.get("kind") in kinds:
-                yield event
+            if not kinds or stored.event.kind in kinds:
+                yield stored
 
 
 async def _place(cluster: ClusterQueries, begin: StartPosition) -> dict[Partition, int] | None:
@@ -87,14 +95,15 @@ async def _refuse_if_never(cluster: ClusterQueries) -> None:
         raise ClusterRefusedError("this cluster has no events, because its brokers are not Sprawl", USAGE)
 
 
-def parsed_event(value: bytes) -> dict[str, Any] | None:
-    """Returns None for a record that is no event."""
+def parsed_event(value: bytes) -> EventRecord | None:
+    """Parses a record. Returns None if it is no event, because any client may write to the topic."""
     try:
-        fields: dict[str, Any] = json.loads(value)
-        time_text(fields["time"])
-    except (*MALFORMED_JSON, OSError):
+        whole = json.loads(value)
+        event = msgspec.convert(whole, ClusterEvent)
+        time_text(event.time)
+    except (*MALFORMED_JSON, OSError, msgspec.ValidationError):
         return None
-    return fields
+    return EventRecord(event, whole)
 
 
 def time_text(ms: int) -> str:

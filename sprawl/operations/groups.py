@@ -10,6 +10,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from sprawl.contract.verdicts import Verdict
 from sprawl.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
     SUBSCRIBING,
@@ -116,7 +117,7 @@ class GroupProgress:
     coordinator: int
     positions: Mapping[Partition, GroupPosition]
     """All partitions that the group has read or that a member reads."""
-    verdicts: Sequence[Mapping[str, Any]] = ()
+    verdicts: Sequence[Verdict] = ()
     """One for each topic, as `GET /v1/verdicts` returns them."""
     unjudged: str = ""
     """The reason why there is no verdict, if one was wanted."""
@@ -245,15 +246,15 @@ async def group_progress(
     return GroupProgress(group, coordinator, positions, verdicts, unjudged)
 
 
-def marker_ends(verdicts: Iterable[Mapping[str, Any]]) -> MarkerEnds:
+def marker_ends(verdicts: Iterable[Verdict]) -> MarkerEnds:
     return {
-        (verdict["group"], (verdict["topic"], markers["partition"]), markers["committed"]): markers["until"]
+        (verdict.group, (verdict.topic, markers.partition), markers.committed): markers.until
         for verdict in verdicts
-        for markers in verdict["markers"]
+        for markers in verdict.markers
     }
 
 
-async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[dict[str, Any]], str]:
+async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict], str]:
     """Returns the verdicts, or the reason why there are none."""
     try:
         verdicts = await cluster.verdicts(name)

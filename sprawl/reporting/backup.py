@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
 OVERDUE_FACTOR: Final = 2
 """A backup is overdue at this multiple of `sprawl.tier.backup.age.ms`."""
-_NAMED_MOST: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,8 +25,3 @@ class NodeBackup:
     @property
     def is_overdue(self) -> bool:
         return self.target_seconds is not None and self.age_seconds > OVERDUE_FACTOR * self.target_seconds
-
-
-def left_out_sentence(topics: Sequence[str]) -> str:
-    more = f" and {len(topics) - _NAMED_MOST} more" if len(topics) > _NAMED_MOST else ""
-    return f"the backup leaves out {', '.join(topics[:_NAMED_MOST])}{more} (no cloud tier, or uploads off or delayed)"

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections import Counter, defaultdict, deque
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final, NamedTuple
 
+from sprawl.contract.diagnosis import Subject, SubjectType
 from sprawl.reporting.alerts import ActiveCondition
 from sprawl.reporting.producer_traffic import ProducingClient
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -52,12 +53,12 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
 
 
 class HarmKind(StrEnum):
-    """The values are the names of the alerts."""
+    """The values are labels of the metric `sprawl_harmful_clients`."""
 
-    REFUSED = "SprawlProducerRefused"
-    PRODUCERS = "SprawlProducerChurn"
-    CONNECTIONS = "SprawlConnectionChurn"
-    CERTIFICATE = "SprawlClientCertificateExpiring"
+    REFUSED = "refused"
+    PRODUCERS = "producers"
+    CONNECTIONS = "connections"
+    CERTIFICATE = "certificate"
 
 
 class Validity(NamedTuple):
@@ -149,46 +150,47 @@ class ClientHarm:
         counts.client_ids[client_id] += 1
         return counts
 
-    def look(self, now: float, wall_seconds: float) -> Mapping[str, Sequence[ActiveCondition]]:
-        """Returns the harm by the name of its alert. Call it every few seconds."""
-        by_alert: defaultdict[str, list[ActiveCondition]] = defaultdict(list)
+    def look(self, now: float, wall_seconds: float) -> Mapping[HarmKind, Sequence[ActiveCondition]]:
+        """Returns the harm of each kind. Call it every few seconds."""
+        harm: dict[HarmKind, list[ActiveCondition]] = {kind: [] for kind in HarmKind}
         for key, counts in list(self._counts.items()):
             total = counts.look(now)
             goes_on = len(counts.looks) >= _LOOKS and (key.kind is HarmKind.REFUSED or total >= _MANY)
             if goes_on or total >= _FLOOD or (total and counts.may_have_stopped):
-                by_alert[key.kind].append(_condition(key, counts, total))
+                harm[key.kind].append(_condition(key, counts, total))
             elif not total:
                 del self._counts[key]
-        by_alert[HarmKind.CERTIFICATE] += self._expiring(wall_seconds)
-        return by_alert
+        harm[HarmKind.CERTIFICATE] += self._expiring(wall_seconds)
+        return harm
 
     def _expiring(self, now: float) -> Iterator[ActiveCondition]:
-        """A client counts for a day after it was seen, because a nightly job needs its certificate too."""
+        """Yields expiring certificates. A client counts for a day after it was seen, because of nightly jobs."""
         for (principal, host), certificate in list(self._certificates.items()):
             days = (certificate.expires - now) / _DAY
             if now - certificate.seen_at > _DAY:
                 del self._certificates[principal, host]
             elif now >= certificate.warns_from:
                 state = f"expires in {days:.1f} days" if days > 0 else "has expired"
-                text = f"the certificate of client {certificate.client_id} ({principal} on {host}) {state}"
-                yield ActiveCondition(f"{principal} on {host}", days, f"{text}; renew it, or the client is locked out")
+                cause = f"the certificate of client {certificate.client_id} ({principal} on {host}) {state}"
+                subject = Subject(SubjectType.CLIENT, f"{principal} on {host}")
+                yield ActiveCondition(subject, days, cause, "renew it, or the client is locked out")
 
 
 def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveCondition:
-    subject = f"{key.principal} on {key.host}"
-    client = f"client {counts.client_ids.most_common(1)[0][0]} ({subject})"
+    subject = Subject(SubjectType.CLIENT, f"{key.principal} on {key.host}")
+    client = f"client {counts.client_ids.most_common(1)[0][0]} ({subject.name})"
     if key.kind is HarmKind.PRODUCERS:
-        text = f"{client} has taken {total:,} new producer ids in 5 minutes, and brokers must remember each"
-        return ActiveCondition(subject, total, f"{text}; keep one producer for all records")
+        cause = f"{client} has taken {total:,} new producer ids in 5 minutes, and brokers must remember each"
+        return ActiveCondition(subject, total, cause, "keep one producer for all records")
     if key.kind is HarmKind.CONNECTIONS:
-        text = f"{client} has opened and closed {total:,} connections in 5 minutes"
-        return ActiveCondition(subject, total, f"{text}; keep one client for all requests")
+        cause = f"{client} has opened and closed {total:,} connections in 5 minutes"
+        return ActiveCondition(subject, total, cause, "keep one client for all requests")
     batches = "1 batch" if total == 1 else f"{total:,} batches"
-    text = f"{key.topic} has refused {batches} of {client} in 5 minutes with {key.code.name}"
+    cause = f"{key.topic} has refused {batches} of {client} in 5 minutes with {key.code.name}"
     if counts.may_have_stopped:
-        text += f". After a refusal, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"
+        cause += f". After a refusal, the default producer of {_STOPS_AT_A_REFUSAL} sends nothing until it is restarted"
     command = shlex.join(["sprawl-admin", "config", "describe", "topic", key.topic, "--all"])
     if key.code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
         command = "sprawl-admin acl list"
-    text = f"{text}; {_REFUSALS[key.code]} (`{command}`)"
-    return ActiveCondition(f"{key.topic}/{subject}/{key.code.name}", total, text, command)
+    label = f"{key.topic}/{subject.name}/{key.code.name}"
+    return ActiveCondition(subject, total, cause, _REFUSALS[key.code], command, label)

@@ -1,4 +1,4 @@
-"""Recent traffic of a node, its alerts, and the lag of the groups that it coordinates, for consoles.
+"""Recent traffic of a node, and the lag of the groups that it coordinates, for consoles.
 
 Samples arrive every few seconds. Their number per series is bounded: when it is reached, every second one of the older
 half is dropped. Charts therefore reach back for hours and are precise for the last minutes. Pure. A restart loses all.
@@ -14,7 +14,6 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from sprawl.reporting.alerts import Alert
 from sprawl.reporting.node_load import NodeLoad
 
 SAMPLES: Final = 120
@@ -87,8 +86,6 @@ class NodeHistory:
         self.lag_seconds: Mapping[str, Mapping[tuple[str, int], float]] = {}
         """Age of the next record to read, by group, then by topic and partition."""
         self.writers = TopicWriters()
-        self.alerts: Sequence[Alert] = ()
-        """The alerts that fire on this node."""
         self.load: NodeLoad | None = None
         """None if nothing watches this node."""
 

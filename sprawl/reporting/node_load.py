@@ -1,4 +1,4 @@
-"""Describes the recent load of a node, and decides what helps when it is overloaded."""
+"""Describes the recent load of a node, and finds the producers that cost it most."""
 
 from __future__ import annotations
 
@@ -22,8 +22,6 @@ _NOTABLE_PART: Final = 0.1
 """Part of the node's CPU time from which small batches are worth the advice. The estimate is rough, and low."""
 _ALIKE_PART: Final = 0.1
 """Part of the costliest producer's cost from which another one is worth the same advice."""
-_STARVED_PART: Final = 0.5
-"""A loop that computes for less of its busy time waits for a core or a disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,26 +128,3 @@ class SmallBatches:
         return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
 
 
-def overload_text(load: NodeLoad, small: SmallBatches | None) -> str:
-    """Returns the cause, a colon, and the steps that help."""
-    assert load.full is not None, "an overload is measured"
-    assert load.busy is not None, "fullness needs the busy time"
-    waits = "" if load.wait_ms is None else f", and requests wait {load.wait_ms:,.0f} ms for their turn"
-    causes = [f"this node is {load.full:.0%} full and {load.busy:.0%} busy{waits}"]
-    steps = []
-    if small is not None:
-        client = small.costliest
-        others = f" (the costliest of {small.clients:,} such clients)" if small.clients > 1 else ""
-        causes.append(
-            f"Client {client.client_id!r} at {client.host} sends {client.batches_per_second:,.0f} batches a second "
-            f"with only {client.batch_bytes:,.0f} bytes each{others}"
-        )
-        name = repr(client.client_id).replace(": ", ":").replace("; ", ";")  # `cause_and_step` splits at these
-        steps.append(f"raise linger.ms of client {name}, for example to 100")
-    if load.cores is not None and load.cores < _STARVED_PART * load.busy:
-        causes.append(f"The node gets only {load.cores:.0%} of a core, was paused, or waits for its disk")
-        steps.append("give the node a whole core")
-    if load.compiled is False:
-        causes.append("The node is not compiled, so each batch takes more CPU time")
-        steps.append("install Sprawl again where a C compiler is present")
-    return f"{'. '.join(causes)}: {', or '.join([*steps, 'add nodes'])}"

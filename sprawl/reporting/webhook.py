@@ -20,7 +20,8 @@ from zlib import crc32
 
 import h11
 
-from sprawl.reporting.alerts import Alert, AlertChange
+from sprawl.contract.alerts import Alert
+from sprawl.reporting.alerts import AlertState
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
 
@@ -45,7 +46,7 @@ class Webhook:
         self._waiting: deque[bytes] = deque(maxlen=_WAITING_MOST)
         self._wake = asyncio.Event()
 
-    def notify(self, changes: Sequence[AlertChange], now: float, now_ms: int) -> None:
+    def notify(self, changes: Sequence[AlertState], now: float, now_ms: int) -> None:
         """Queues a message. `now` is the present monotonic time, which alerts use; `now_ms` is the same moment by the
         wall clock."""
         if changes:
@@ -93,40 +94,38 @@ class _RefusedError(ValueError):
     """The receiver does not accept the message, so that further attempts hardly help."""
 
 
-def message(changes: Sequence[AlertChange], node: str, now: float, now_ms: int) -> dict[str, Any]:
+def message(changes: Sequence[AlertState], node: str, now: float, now_ms: int) -> dict[str, Any]:
     """Returns the message in Alertmanager's webhook format, version 4."""
-    labels = [_labels(each.alert, node) for each in changes]
+    labels = [_labels(change.alert, node) for change in changes]
     return {
         "version": "4",
         "groupKey": f"sprawl:{node}",
         "truncatedAlerts": 0,
         "receiver": "sprawl",
-        "status": "firing" if any(each.firing for each in changes) else "resolved",
+        "status": "firing" if any(change.firing for change in changes) else "resolved",
         "groupLabels": {"instance": node},
-        "commonLabels": {
-            name: value for name, value in labels[0].items() if all(each[name] == value for each in labels)
-        },
+        "commonLabels": {name: value for name, value in labels[0].items() if all(own[name] == value for own in labels)},
         "commonAnnotations": {},
         "externalURL": "",
         "alerts": [
             {
-                "status": "firing" if each.firing else "resolved",
+                "status": "firing" if change.firing else "resolved",
                 "labels": named,
-                "annotations": {"summary": each.text(now)},
-                "startsAt": _time(now_ms - int((now - each.alert.since) * 1000)),
-                "endsAt": "0001-01-01T00:00:00Z" if each.firing else _time(now_ms),
+                "annotations": {"summary": change.text(now)},
+                "startsAt": _time(now_ms - int((now - change.since) * 1000)),
+                "endsAt": "0001-01-01T00:00:00Z" if change.firing else _time(now_ms),
                 "generatorURL": "",
                 "fingerprint": f"{crc32(repr(named).encode()):016x}",
             }
-            for each, named in zip(changes, labels, strict=True)
+            for change, named in zip(changes, labels, strict=True)
         ],
     }
 
 
 def _labels(alert: Alert, node: str) -> dict[str, str]:
     return {
-        "alertname": alert.name,
-        "severity": str(alert.severity),
+        "alertname": alert.kind,
+        "severity": str(alert.level),
         "instance": node,
         "subject": alert.subject,
     }

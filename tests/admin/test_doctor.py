@@ -6,7 +6,7 @@ import asyncio
 import json
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import cast
 from unittest.mock import AsyncMock
@@ -19,15 +19,25 @@ from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands
 from sprawl.admin.commands.cluster import _show
 from sprawl.admin.session import Session
-from sprawl.operations import doctor, doctor_facts, listings
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+    SubjectType,
+)
+from sprawl.contract.verdicts import VerdictKind
+from sprawl.operations import listings
 from sprawl.operations.disks import Disk, Held
-from sprawl.operations.doctor import CHECKS, PAGES, Facts, Finding, Level, VoterLag, diagnose, is_well
+from sprawl.operations.doctor import examination
+from sprawl.operations.doctor.brokers import BROKER_DOWN
+from sprawl.operations.doctor.checks import CHECKS, diagnose, is_well
+from sprawl.operations.doctor.facts import Facts, VoterLag
+from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.incidents import incidents_of
 from sprawl.operations.layout import Placed
-from sprawl.reporting.alerts import Alerts, Readings
-from sprawl.reporting.conditions import built_in
 from sprawl.testing import Cluster
+from tests.alerts.staged import alert_of, holding, verdict_of
 
 GIB = 1 << 30
 
@@ -50,30 +60,26 @@ WELL = Facts(
 )
 
 
-ALERT = {
-    "node": 2,
-    "name": "SprawlCertificateExpiring",
-    "severity": "warning",
-    "subject": "SSL",
-    "text": "certificate of listener SSL expires in 3.0 days",
-    "docs": PAGES["alerts"],
-    "silenced_until": None,
-}
+ALERT = alert_of("SprawlCertificateExpiring", Subject(SubjectType.LISTENER, "SSL"))
 
 
 def found(facts: Facts, most_lag: int = 100) -> list[Finding]:
     return [each for each in diagnose(facts, most_lag=most_lag) if each.level is not Level.OK]
 
 
-def test_lost_majority_comes_first_and_no_leader_is_promised() -> None:
+def test_lost_majority_comes_first() -> None:
     voters = tuple(VoterLag(node, None) for node in (1, 2, 3))
     disks = {3: (replace(WELL.disks[1][0], path="/var/lib/my sprawl/node-3"),)}
-    first, *others = diagnose(replace(WELL, controller=-1, voters=voters, silent=(1, 2), disks=disks))
+    first, *_ = diagnose(replace(WELL, controller=-1, voters=voters, silent=(1, 2), disks=disks))
     assert (first.check, first.level) == ("controller", Level.CRITICAL)
-    assert "A majority of the voters does not answer: brokers 1, 2" in first.message
     assert first.command == "sprawl recover-quorum --data-dir '/var/lib/my sprawl'"
-    assert any("no other leader can be elected" in finding.message for finding in others)
-    assert not any("in some seconds" in finding.message for finding in others)
+
+
+def test_wording_promises_no_leader_without_a_majority() -> None:
+    first, *others = diagnose(replace(WELL, controller=-1, silent=(1, 2)))
+    assert "A majority of the voters does not answer: brokers 1, 2" in first.cause
+    assert any("no other leader can be elected" in finding.cause for finding in others)
+    assert not any("in some seconds" in finding.cause for finding in others)
 
 
 def test_a_healthy_cluster_has_every_check_passed() -> None:
@@ -87,55 +93,55 @@ LATE = VoterLag(2, 60_000)
 
 
 @pytest.mark.parametrize(
-    ("facts", "check", "level", "says"),
+    ("facts", "check", "level", "kind"),
     [
-        (replace(WELL, fenced=(4,)), "brokers", Level.CRITICAL, "not active"),
-        (replace(WELL, placed=(placed(leader=-1),)), "offline", Level.CRITICAL, "1 partition without a leader"),
-        (replace(WELL, placed=(placed(away=1),)), "under-replicated", Level.CRITICAL, "not in sync"),
-        (replace(WELL, placed=(placed(away=2),)), "under-replicated", Level.CRITICAL, "fewer than min.insync"),
-        (replace(WELL, damaged=(placed(),)), "damage", Level.CRITICAL, "only the records before the damage"),
-        (replace(WELL, controller=-1), "controller", Level.CRITICAL, "no controller"),
+        (replace(WELL, fenced=(4,)), "brokers", Level.CRITICAL, "broker-down"),
+        (replace(WELL, placed=(placed(leader=-1),)), "offline", Level.CRITICAL, "leaderless"),
+        (replace(WELL, placed=(placed(away=1),)), "under-replicated", Level.CRITICAL, "out-of-sync"),
+        (replace(WELL, placed=(placed(away=2),)), "under-replicated", Level.CRITICAL, "under-min-isr"),
+        (replace(WELL, damaged=(placed(),)), "damage", Level.CRITICAL, "damaged"),
+        (replace(WELL, controller=-1), "controller", Level.CRITICAL, "no-majority"),
         (
             replace(WELL, voters=(VoterLag(1, 0), LATE, VoterLag(3, 0))),
             "controller",
             Level.CRITICAL,
-            "If one more voter fails, the cluster cannot elect leaders",
+            "voters-behind",
         ),
         (
             replace(WELL, voters=(VoterLag(1, 0), LATE, replace(LATE, node=3))),
             "controller",
             Level.CRITICAL,
-            "no majority",
+            "no-majority",
         ),
-        (replace(WELL, voters=(VoterLag(1, 0),)), "controller", Level.WARNING, "1 voters among 3"),
-        (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "9 s behind"),
-        (replace(WELL, skew_ms=-20_850_000), "clocks", Level.WARNING, "6 hours behind"),
-        (replace(WELL, disks={1: (Disk("/d", 100, 4, False, ()),)}), "disk", Level.CRITICAL, "4.0 % free"),
-        (replace(WELL, disks={1: (Disk("/d", 100, 14, False, ()),)}), "disk", Level.WARNING, "14.0 % free"),
-        (replace(WELL, disks={1: (Disk("/d", 100, 0, False, ()),)}), "disk", Level.CRITICAL, "writes are refused"),
-        (replace(WELL, disks={1: (Disk("/d", -1, -1, True, ()),)}), "disk", Level.CRITICAL, "failed"),
-        (replace(WELL, lags={"billing": 101}), "lag", Level.WARNING, "101 records behind"),
-        (replace(WELL, placed=(placed(replicas=(1,)),), settings={}), "settings", Level.ADVICE, "only one replica"),
-        (replace(WELL, placed=(placed("__t", replicas=(1,)),)), "settings", Level.WARNING, "only one replica"),
+        (replace(WELL, voters=(VoterLag(1, 0),)), "controller", Level.WARNING, "few-voters"),
+        (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "clock-skew"),
+        (replace(WELL, skew_ms=-20_850_000), "clocks", Level.WARNING, "clock-skew"),
+        (replace(WELL, disks={1: (Disk("/d", 100, 4, False, ()),)}), "disk", Level.CRITICAL, "disk-full"),
+        (replace(WELL, disks={1: (Disk("/d", 100, 14, False, ()),)}), "disk", Level.WARNING, "disk-full"),
+        (replace(WELL, disks={1: (Disk("/d", 100, 0, False, ()),)}), "disk", Level.CRITICAL, "disk-full"),
+        (replace(WELL, disks={1: (Disk("/d", -1, -1, True, ()),)}), "disk", Level.CRITICAL, "disk-failed"),
+        (replace(WELL, lags={"billing": 101}), "lag", Level.WARNING, "far-behind"),
+        (replace(WELL, placed=(placed(replicas=(1,)),), settings={}), "settings", Level.ADVICE, "one-replica"),
+        (replace(WELL, placed=(placed("__t", replicas=(1,)),)), "settings", Level.WARNING, "one-replica"),
         (
             replace(WELL, settings={"t": {"unclean.leader.election.enable": "true"}}),
             "settings",
             Level.ADVICE,
-            "may lack",
+            "unclean-election",
         ),
-        (replace(WELL, settings={"t": {"min.insync.replicas": "4"}}), "settings", Level.WARNING, "one broker is down"),
-        (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "settings", Level.WARNING, "one broker is down"),
-        (replace(WELL, settings={"t": {"min.insync.replicas": "1"}}), "settings", Level.ADVICE, "only one copy"),
-        (replace(WELL, unknown={"disk": "not served"}), "disk", Level.UNKNOWN, "not served"),
-        (replace(WELL, alerts=(ALERT,)), "alerts", Level.WARNING, "expires in 3.0 days"),
+        (replace(WELL, settings={"t": {"min.insync.replicas": "4"}}), "settings", Level.WARNING, "no-spare-replica"),
+        (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "settings", Level.WARNING, "no-spare-replica"),
+        (replace(WELL, settings={"t": {"min.insync.replicas": "1"}}), "settings", Level.ADVICE, "one-copy"),
+        (replace(WELL, unknown={DoctorCheck.DISK: "not served"}), "disk", Level.UNKNOWN, "unchecked"),
+        (replace(WELL, alerts=(ALERT,)), "alerts", Level.WARNING, "SprawlCertificateExpiring"),
     ],
 )
-def test_each_ailment_is_found_with_its_remedy_and_page(facts: Facts, check: str, level: Level, says: str) -> None:
+def test_each_ailment_is_found_with_its_remedy_and_page(facts: Facts, check: str, level: Level, kind: str) -> None:
     (finding,) = found(facts)
     assert (finding.check, finding.level) == (check, level)
-    assert says in finding.message
+    assert finding.kind == kind
     assert finding.remedy
-    assert finding.docs in PAGES.values()
+    assert finding.docs
 
 
 FULL = Disk("/d", 100, 0, False, ())
@@ -177,7 +183,7 @@ HELD = (Held("orders", 0, 7_000_000, 0), Held("__consumer_offsets", 0, 9_000_000
         "a wrong setting",
     ],
 )
-def test_a_finding_names_its_subject_and_the_next_step(facts: Facts, subject: str, remedy: str) -> None:
+def test_wording_names_the_subject_and_the_next_step(facts: Facts, subject: str, remedy: str) -> None:
     findings = [each for each in found(facts) if each.subject == subject]
     assert [each for each in findings if remedy in (each.remedy or "")], findings
     for finding in findings:
@@ -186,10 +192,8 @@ def test_a_finding_names_its_subject_and_the_next_step(facts: Facts, subject: st
 
 
 def test_the_command_of_an_alert_is_a_field_of_its_finding() -> None:
-    alerts = Alerts(built_in())
-    alerts.evaluate(Readings(0.0, link_lags={"old": 90.0}))
-    alerts.evaluate(Readings(60.0, link_lags={"old": 90.0}))
-    (finding,) = found(replace(WELL, alerts=[{**ALERT, **asdict(alert)} for alert in alerts.firing]))
+    alerts = holding("SprawlLinkLagging", {"services.mirrors.service.lags()": {"old": 90.0}})
+    (finding,) = found(replace(WELL, alerts=alerts))
     assert finding.command == "sprawl-admin link describe old"
 
 
@@ -200,12 +204,11 @@ def test_a_group_without_members_is_no_problem() -> None:
 
 
 def test_doctor_omits_silenced_alerts_and_only_names_those_that_a_check_explains() -> None:
-    lost = {**ALERT, "name": "SprawlBrokerLost", "severity": "critical", "subject": "broker 4"}
-    facts = replace(WELL, fenced=(4,), alerts=(lost, {**ALERT, "silenced_until": 1}))
+    lost = alert_of("SprawlBrokerLost", Subject.broker(4))
+    facts = replace(WELL, fenced=(4,), alerts=(lost, alert_of(ALERT.kind, silenced_until=1)))
     brokers, alerts = found(facts)
     assert (brokers.check, alerts.check, alerts.level) == ("brokers", "alerts", Level.ADVICE), "it fires, so not ok"
-    assert "SprawlBrokerLost" in str(alerts)
-    assert ALERT["name"] not in str(alerts)
+    assert (alerts.kind, alerts.caused_by) == (lost.kind, (brokers.id,))
     assert [each.check for each in found(replace(facts, fenced=()))] == ["alerts"]
 
 
@@ -261,12 +264,12 @@ def test_the_doctor_waits_until_all_is_well(monkeypatch: pytest.MonkeyPatch) -> 
             raise answer
         return answer
 
-    monkeypatch.setattr(doctor_facts, "facts_of", facts_of)
-    monkeypatch.setattr(doctor_facts, "_AGAIN_SECONDS", 0)
+    monkeypatch.setattr(examination, "facts_of", facts_of)
+    monkeypatch.setattr(examination, "_AGAIN_SECONDS", 0)
     bad = {Level.CRITICAL}
 
     def examined(seconds: float) -> list[Finding]:
-        return asyncio.run(doctor_facts.examine(cast(Session, None), 100, bad, seconds))
+        return asyncio.run(examination.examine(cast(Session, None), 100, bad, seconds))
 
     assert not is_well(examined(0), bad), "without --wait it looks once"
     assert is_well(examined(60), bad)
@@ -293,32 +296,38 @@ def test_between_two_restarts_only_brokers_replicas_and_the_quorum_count(monkeyp
 
 def test_one_certificate_is_one_finding_with_its_step() -> None:
     alerts = [
-        {**ALERT, "node": node, "subject": name, "text": f"certificate of listener {name} expires: replace its file"}
+        alert_of(ALERT.kind, Subject(SubjectType.LISTENER, name), f"certificate of listener {name} expires", node=node)
         for node in (1, 2, 3)
         for name in ("SSL", "REPLICATION")
     ]
     (finding,) = found(replace(WELL, alerts=alerts))
-    assert (finding.subject, finding.remedy) == ("SSL, REPLICATION", "replace its file")
-    assert finding.message == (
+    assert (finding.subject, finding.remedy) == ("SSL, REPLICATION", ALERT.step)
+    assert finding.cause == (
         "certificate of listener SSL expires (brokers 1, 2, 3); "
         "certificate of listener REPLICATION expires (brokers 1, 2, 3)"
     )
 
 
 def test_a_broker_that_does_not_answer_explains_what_is_unknown() -> None:
-    facts = replace(WELL, silent=(2,), unknown={"disk": "broker 2: no answer", "lag": "broker 2: no answer"})
+    facts = replace(WELL, silent=(2,), unknown={DoctorCheck.DISK: "broker 2: no answer", "lag": "broker 2: no answer"})
     critical, *others = diagnose(facts)
     assert (critical.check, critical.subject, critical.level) == ("brokers", "2", Level.CRITICAL)
-    assert all("DESCRIBE" not in (each.remedy or "") for each in others)
+    assert [finding.caused_by for finding in others[:2]] == [(critical.id,)] * 2
     (incident,) = incidents_of(diagnose(facts), [])
-    assert incident.effects == ["not checked meanwhile: disk, lag"]
-    denied = replace(WELL, unknown={"disk": "no right"}, denied={"disk"})
+    assert [finding.check for finding in incident.explained] == ["disk", "lag"]
+    assert len(incidents_of(diagnose(replace(facts, denied={"disk"})))) == 2
+
+
+def test_wording_names_the_missing_right() -> None:
+    denied = replace(WELL, unknown={DoctorCheck.DISK: "no right"}, denied={"disk"})
     assert "DESCRIBE" in (diagnose(denied)[0].remedy or "")
 
 
 def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: pytest.MonkeyPatch) -> None:
     """Scripts for upgrades wait for this between two nodes."""
-    monkeypatch.setattr(doctor, "_FILLING", 0.0)  # the disk of this machine is no part of the cluster
+    monkeypatch.setattr(
+        "sprawl.operations.doctor.disks._FILLING", 0.0
+    )  # the disk of this machine is no part of the cluster
     with Cluster(3, in_memory=True, timeout=120) as running:
         running.create_topic("orders")
         words = ["cluster", "doctor", "--strict", "--wait", "-b", running.bootstrap_servers, "--timeout", "60"]
@@ -326,20 +335,25 @@ def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: py
     assert done.exit_code == 0, done.output
 
 
-def test_a_terminal_shows_whole_commands_and_pages(capsys: pytest.CaptureFixture[str]) -> None:
-    _show(diagnose(replace(WELL, fenced=(3,))))
-    shown = capsys.readouterr().out.splitlines()
-    assert shown[0] == "critical: broker 3"  # "3" for programs
-    assert shown[2].startswith("  next: start broker 3 with its data directory")
-    assert shown[3] == "  page: docs/operations.md#a-node-died"
-    assert shown[-1].startswith("ok: offline, under-replicated")
+def test_a_terminal_shows_an_effect_once_below_its_cause(capsys: pytest.CaptureFixture[str]) -> None:
+    broker, thin, *_ = findings = diagnose(replace(WELL, fenced=(3,), placed=(placed(away=1),)))
+    _show(findings)
+    paragraph, rest = capsys.readouterr().out.split("\n\n")
+    assert paragraph.splitlines() == [
+        "critical: broker 3",
+        f"  {broker.cause}",
+        f"  - {thin.cause} (t-0)",
+        f"  next: {broker.remedy}",
+        "  page: docs/operations.md#a-node-died",
+    ]
+    assert rest.splitlines()[-1].startswith("ok: offline, damage")
 
 
 def test_a_bad_finding_is_exit_code_7(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def facts_of(_: object) -> Facts:
         return replace(WELL, lags={"billing": 200_000})
 
-    monkeypatch.setattr(doctor_facts, "facts_of", facts_of)
+    monkeypatch.setattr(examination, "facts_of", facts_of)
     words = ["cluster", "doctor", "-b", cluster.bootstrap_servers, "--timeout", "60"]
     assert CliRunner().invoke(cli.app, words).exit_code == 0
     assert CliRunner().invoke(cli.app, [*words, "--strict"]).exit_code == 7
@@ -347,15 +361,14 @@ def test_a_bad_finding_is_exit_code_7(cluster: Cluster, monkeypatch: pytest.Monk
 
 @pytest.mark.parametrize(("limit", "subjects"), [(None, ["unjudged"]), (100, ["catching-up", "unjudged"])])
 def test_a_large_lag_is_a_warning_only_without_a_verdict_or_with_a_limit(limit: int | None, subjects: list) -> None:
-    well = {"group": "catching-up", "topic": "t", "kind": "catching-up", "level": "ok"}
+    well = verdict_of(VerdictKind.CATCHING_UP, group="catching-up", level=Level.OK)
     facts = replace(WELL, lags={"catching-up": 200_000, "unjudged": 200_000}, verdicts=[well])
     assert [finding.subject for finding in found(facts, limit)] == subjects
 
 
 def test_a_verdict_whose_alert_is_silenced_is_only_advice() -> None:
-    verdict = {"group": "g", "topic": "t", "kind": "lost", "level": "warning", "message": "m", "remedy": "r"}
-    facts = replace(WELL, verdicts=[{**verdict, "command": None}])
-    alert = {**ALERT, "name": "SprawlUnreadRecordsLost", "subject": "g/t", "silenced_until": 1}
+    facts = replace(WELL, verdicts=[verdict_of(VerdictKind.LOST)])
+    alert = alert_of("SprawlUnreadRecordsLost", Subject.group("billing", "orders"), silenced_until=1)
     assert [finding.level for finding in found(facts)] == [Level.WARNING]
     assert [finding.level for finding in found(replace(facts, alerts=[alert]))] == [Level.ADVICE]
 
@@ -369,20 +382,20 @@ def test_machines_that_were_killed_are_called_stopped_in_every_finding() -> None
         placed=(placed(leader=-1), placed("one", leader=2, replicas=(2,))),
         machines={1: "a", 2: "b", 3: "c"},
         secret_files={1: "/etc/my secret"},
-        unknown={"disk": "brokers 2, 3: no answer"},
+        unknown={DoctorCheck.DISK: "brokers 2, 3: no answer"},
     )
     findings = {(finding.check, finding.subject): finding for finding in found(facts)}
     assert findings["controller", "1, 2, 3"].command == (
         "sprawl recover-quorum --data-dir /data --secret-file '/etc/my secret'"
     )
-    assert findings["brokers", "2"].docs == PAGES["brokers"]
-    assert findings["offline", "t-0"].remedy == "start brokers 2, 3"
-    assert findings["machines", "machine b"].message == "is away: none of its brokers answers"
-    assert findings["disk", "-"].remedy == "start brokers 2, 3, and check again"
-    assert "disk" not in [incident.cause.check for incident in incidents_of(findings.values(), [])]
+    assert findings["brokers", "2"].kind == BROKER_DOWN.name
+    assert findings["offline", "t-0"].caused_by == BROKER_DOWN.of_brokers([2, 3])
+    assert findings["machines", "machine b"].kind == "place-away"
+    assert findings["disk", "-"].caused_by == BROKER_DOWN.of_brokers([2, 3])
+    assert "disk" not in [incident.check for incident in incidents_of(findings.values(), [])]
 
 
-def test_partitions_of_an_isolated_node_are_not_called_broken() -> None:
+def test_wording_does_not_call_partitions_of_an_isolated_node_broken() -> None:
     _, offline = found(replace(WELL, controller=-1, placed=(placed(leader=-1),)))
     assert offline.remedy.startswith("bring back a controller first")
 
@@ -404,7 +417,7 @@ def test_the_secrets_file_is_found_from_any_directory(
 
 
 @pytest.mark.parametrize(("machines", "step"), [("aaa", "add machines until there are 3"), ("abc", "wait while")])
-def test_topics_that_wait_for_their_former_replicas_are_one_finding(machines: str, step: str) -> None:
+def test_wording_joins_topics_that_wait_for_their_former_replicas(machines: str, step: str) -> None:
     waiting = {"min.insync.replicas": "2", "sprawl.former.replicas": "3"}
     facts = replace(
         WELL,

@@ -14,9 +14,19 @@ from sprawl.admin import cli
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
 from sprawl.config.broker import BrokerConfig
-from sprawl.operations.doctor import Facts, Finding, Level, VoterLag, diagnose, judge_stop
+from sprawl.contract.diagnosis import (
+    Finding,
+    Level,
+    Subject,
+    SubjectType,
+)
+from sprawl.operations.doctor.brokers import BROKER_DOWN
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import Facts, VoterLag
+from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.machines import judge_stop
+from sprawl.operations.doctor.outages import Outages
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
-from sprawl.operations.incidents import incidents_of
 from sprawl.operations.machines import machine_names
 from sprawl.operations.partitions import set_replicas
 from sprawl.quorum.machines import BrokerMachine
@@ -39,18 +49,16 @@ def answers(facts: Facts) -> dict[str, Finding]:
 
 
 def warnings(facts: Facts) -> dict[str, str]:
-    return {subject: finding.message for subject, finding in answers(facts).items() if finding.level is Level.WARNING}
+    return {subject: finding.cause for subject, finding in answers(facts).items() if finding.level is Level.WARNING}
 
 
 def test_each_machine_and_rack_gets_an_answer() -> None:
     findings = answers(replace(SPREAD, racks={node: machine.upper() for node, machine in MACHINES.items()}))
     assert list(findings) == ["machine a", "machine b", "machine c", "rack A", "rack B", "rack C"]
-    assert {(finding.level, finding.message) for finding in findings.values()} == {
-        (Level.OK, "if it goes, nothing stops")
-    }
+    assert {finding.level for finding in findings.values()} == {Level.OK}
 
 
-def test_remedy_names_brokers_that_may_be_drained() -> None:
+def test_wording_names_brokers_that_may_be_drained() -> None:
     replicas = (placed(replicas=(1, 2, 3)), placed("other", replicas=(1, 2, 4)))
     assert "on brokers 5, 6: after a drain, run `broker resume`" in str(
         answers(replace(SPREAD, placed=replicas))["machine a"].remedy
@@ -71,37 +79,46 @@ def test_topic_that_needs_both_replicas_gets_a_third_if_there_is_a_broker(active
 
 
 def test_two_voters_on_one_machine_are_a_finding() -> None:
-    assert warnings(replace(SPREAD, voters=WELL.voters)) == {
-        "machine a": "if it goes, the voters lose their majority, so no leaders are elected and no topics are created"
-    }
+    assert list(warnings(replace(SPREAD, voters=WELL.voters))) == ["machine a"]
 
 
 @pytest.mark.parametrize(
     ("replicas", "settings", "effect"),
     [
-        ((1, 2, 3), {"min.insync.replicas": "2"}, "acks=all is refused in 1 partition (t-0)"),
-        ((1, 2, 3), {"min.insync.replicas": "1"}, None),
-        ((1, 2), {"min.insync.replicas": "1"}, "no replica is left of 1 partition (t-0)"),
-        ((1,), {"min.insync.replicas": "2"}, "no replica is left of 1 partition (t-0)"),
-        ((1, 2), {"min.insync.replicas": "2", "diskless.enable": "true"}, None),
+        ((1, 2, 3), {"min.insync.replicas": "2"}, (0, 1)),
+        ((1, 2, 3), {"min.insync.replicas": "1"}, (0, 0)),
+        ((1, 2), {"min.insync.replicas": "1"}, (1, 0)),
+        ((1,), {"min.insync.replicas": "2"}, (1, 0)),
+        ((1, 2), {"min.insync.replicas": "2", "diskless.enable": "true"}, (0, 0)),
     ],
 )
 def test_partitions_stop_by_their_replicas_and_min_insync_replicas(
-    replicas: tuple[int, ...], settings: dict[str, str], effect: str | None
+    replicas: tuple[int, ...], settings: dict[str, str], effect: tuple[int, int]
 ) -> None:
     facts = replace(SPREAD, placed=(placed(replicas=replicas),), settings={"t": settings})
-    assert warnings(facts) == ({"machine a": f"if it goes, {effect}"} if effect else {})
+    outage = Outages(facts.placed, facts.settings, MACHINES, (1, 3, 5), only_in_sync=False).without({1, 2})
+    assert (len(outage.offline), len(outage.read_only)) == effect
+    assert list(warnings(facts)) == (["machine a"] if outage else [])
 
 
 def test_one_of_two_racks_must_not_fail() -> None:
     findings = answers(replace(SPREAD, racks={node: "x" if node < 5 else "y" for node in MACHINES}))
     assert (findings["rack x"].level, findings["rack y"].level) == (Level.WARNING, Level.OK)
-    assert "add racks until there are three" in str(findings["rack x"].remedy)
+
+
+def test_wording_names_what_stops_with_a_rack() -> None:
+    racks = {node: "x" if node < 5 else "y" for node in MACHINES}
+    finding = answers(replace(SPREAD, racks=racks, placed=(*SPREAD.placed, placed("one", replicas=(1,)))))["rack x"]
+    assert finding.cause == (
+        "if it goes, the voters lose their majority, so no leaders are elected and no topics are created; "
+        "no replica is left of 1 partition (one-0); acks=all is refused in 1 partition (t-0)"
+    )
+    assert "add racks until there are three" in finding.step
 
 
 def test_a_cluster_on_one_machine_has_no_finding_but_says_so() -> None:
     (finding,) = answers(replace(SPREAD, machines=dict.fromkeys(MACHINES, "a"))).values()
-    assert (finding.level, finding.message) == (Level.OK, "has all brokers: all stops if it goes")
+    assert (finding.level, finding.subject) == (Level.OK, "machine a")
 
 
 def test_unknown_machines_are_not_called_well() -> None:
@@ -112,23 +129,26 @@ def test_unknown_machines_are_not_called_well() -> None:
 def test_no_other_machine_may_stop_while_a_broker_is_down() -> None:
     facts = replace(SPREAD, active=(1, 2, 3, 4, 5), fenced=(6,), placed=(placed(replicas=(2, 4, 6), away=1),))
     assert list(warnings(facts)) == ["machine a, machine b"]
-    assert [incident.cause.check for incident in incidents_of(diagnose(facts), [])] == ["brokers"]
-    refusal = judge_stop(facts, "machine a", frozenset({1, 2}))
-    assert (refusal.level, refusal.remedy) == (Level.CRITICAL, "start broker 6")
-    assert judge_stop(facts, "machine c", frozenset({5, 6})).level is Level.OK
+    assert [incident.check for incident in incidents_of(diagnose(facts), [])] == ["brokers"]
+    refusal = judge_stop(facts, Subject(SubjectType.MACHINE, "a"), frozenset({1, 2}))
+    assert (refusal.level, refusal.caused_by) == (Level.CRITICAL, BROKER_DOWN.of_brokers([6]))
+    assert judge_stop(facts, Subject(SubjectType.MACHINE, "c"), frozenset({5, 6})).level is Level.OK
 
 
 def test_a_machine_that_is_away_is_not_called_well() -> None:
     facts = replace(SPREAD, active=(1, 2, 3, 4), fenced=(5, 6), placed=(placed(replicas=(2, 4, 6), away=1),))
     finding = answers(facts)["machine c"]
-    assert (finding.level, finding.remedy) == (Level.WARNING, "start brokers 5, 6")
-    assert {incident.cause.check for incident in incidents_of(diagnose(facts), [])} == {"brokers"}
+    assert (finding.level, finding.caused_by) == (Level.WARNING, BROKER_DOWN.of_brokers([5, 6]))
+    assert {incident.check for incident in incidents_of(diagnose(facts), [])} == {"brokers"}
 
 
 def test_no_other_machine_may_stop_while_a_replica_or_a_voter_catches_up() -> None:
     behind = replace(SPREAD, placed=(placed(replicas=(2, 4, 6), away=1),))
     late = replace(SPREAD, voters=(*SPREAD.voters[:2], VoterLag(5, 60_000)))
-    levels = [judge_stop(facts, "machine a", frozenset({1, 2})).level for facts in (SPREAD, behind, late)]
+    levels = [
+        judge_stop(facts, Subject(SubjectType.MACHINE, "a"), frozenset({1, 2})).level
+        for facts in (SPREAD, behind, late)
+    ]
     assert levels == [Level.OK, Level.CRITICAL, Level.CRITICAL]
 
 

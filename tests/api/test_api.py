@@ -13,11 +13,13 @@ from sprawl import __version__
 from sprawl.admin.session import Session, Target
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
+from sprawl.contract.diagnosis import (
+    WHOLE_CLUSTER,
+)
 from sprawl.operations import record_writing
-from sprawl.operations.doctor import CHECKS, NOT_QUICK
+from sprawl.operations.doctor.checks import CHECKS, NOT_QUICK
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import list_members
-from sprawl.reporting.alerts import Readings
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import Principal
 from sprawl_protocol.keys import murmur2
@@ -40,6 +42,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.share_groups import ShareFetchRequestFetchPartition, ShareFetchRequestFetchTopic
 from sprawl_protocol.messages.streams_groups import Subtopology, Topology
+from tests.alerts.staged import alert_of
 from tests.api.asked import asked
 
 
@@ -391,9 +394,8 @@ async def test_alerts_are_listed(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         assert await api.get("/v1/alerts") == []
         await api.world.watch.measure()
-        api.world.watch.alerts.evaluate(Readings(api.world.runtime.clock.monotonic() - 100.0, leaderless=2))
-        api.world.watch.alerts.evaluate(Readings(api.world.runtime.clock.monotonic() - 10.0, leaderless=2))
-        api.world.built[0].monitoring.history.alerts = api.world.watch.alerts.firing
+        api.world.watch.alerts.evaluate(0.0, [(alert_of("SprawlPartitionsLeaderless", WHOLE_CLUSTER, value=2), 0)])
+        api.world.built[0].diagnosis.alerts = api.world.watch.alerts.firing
         for of in ("node", "cluster"):
             [alert] = await api.get(f"/v1/alerts?of={of}")
             assert (alert["name"], alert["severity"], alert["value"]) == ("SprawlPartitionsLeaderless", "critical", 2)

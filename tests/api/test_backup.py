@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 from dataclasses import asdict, replace
 
+from sprawl.contract.diagnosis import (
+    Level,
+)
 from sprawl.operations.backup import backup_row
-from sprawl.operations.doctor import Level, diagnose
-from sprawl.reporting.alerts import Readings
+from sprawl.operations.doctor.checks import diagnose
 from sprawl.reporting.backup import NodeBackup
-from sprawl.reporting.conditions import backup_old
 from tests.admin.test_doctor import WELL
+from tests.alerts.staged import holding
 from tests.api.asked import asked
 
 FRESH = NodeBackup(70.0, "orders-0", "", 900.0, ("payments",))
@@ -48,14 +50,18 @@ def test_age_is_unknown_if_any_part_of_it_is():
     ):
         assert row["age_seconds"] is None
         [finding] = [finding for finding in diagnose(replace(WELL, backup=row)) if finding.check == "backup"]
-        assert (finding.level, row["unknown"] in finding.message) == (Level.UNKNOWN, True)
+        assert (finding.level, row["unknown"] in finding.cause) == (Level.UNKNOWN, True)
+
+
+def backup_old(backup):
+    return holding("SprawlBackupOld", {"services.tiers.service.backup": backup})
 
 
 def test_overdue_or_unknown_age_is_an_alert():
     overdue = replace(FRESH, age_seconds=1801.0)
-    assert not list(backup_old(Readings(0.0, backup=FRESH)))
-    assert list(backup_old(Readings(0.0, backup=replace(FRESH, unknown="it has just started"))))
-    [alert] = backup_old(Readings(0.0, backup=overdue))
+    assert not backup_old(FRESH)
+    assert backup_old(replace(FRESH, unknown="it has just started"))
+    [alert] = backup_old(overdue)
     assert "the last 30 minutes of orders-0. Besides, the backup leaves out payments" in alert.text
     worst = diagnose(replace(WELL, backup=backup_row({1: asdict(overdue)}, [1], [], [])))[0]
     assert (worst.check, worst.level) == ("backup", Level.WARNING)

@@ -6,11 +6,15 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.contract.diagnosis import (
+    Level,
+)
 from sprawl.operations.disks import Disk
-from sprawl.operations.doctor import Level, VoterLag, diagnose
-from sprawl.reporting.alerts import Alerts, Readings
-from sprawl.reporting.conditions import DAY, built_in
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.facts import VoterLag
+from sprawl.reporting.disk_filling import DAY
 from sprawl.reporting.slow_disk import SlowDisk
+from tests.alerts.staged import holding
 from tests.api.asked import asked
 from tests.operations.test_incidents import facts
 
@@ -33,35 +37,23 @@ async def test_node_describes_its_disk(tmp_path):
 @pytest.mark.parametrize(("bytes_per_day", "days"), [(10**9, pytest.approx(9.83, abs=0.01)), (0, None)])
 async def test_days_until_full_follow_the_free_space(tmp_path, bytes_per_day, days):
     async with asked(tmp_path) as api:
-        filling = api.world.watch._filling
+        filling = api.world.watch.filling
         filling._seen.clear()
         for now in range(0, 4 * 3600, 60):
-            list(filling(Readings(now, free_bytes=int(10**10 - bytes_per_day * now / DAY))))
+            filling.note(now, int(10**10 - bytes_per_day * now / DAY))
         [disk] = await api.get("/v1/disks")
         assert (disk["fills"], disk["days_until_full"]) == (bool(bytes_per_day), days)
 
 
 def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
-    [change] = Alerts(built_in()).evaluate(Readings(0.0, slow_disks=[SlowDisk(3, 412.0, {1: 2.04, 2: 11.0}, 405)]))
-    alert = {"node": 1, "name": change.alert.name, "subject": change.alert.subject, "text": change.alert.text}
+    slow = {"services.disks.slow_disks()": [SlowDisk(3, 412.0, {1: 2.04, 2: 11.0}, 405)]}
     known = replace(
         facts((), {"orders": (1, (1, 2, 3), (1, 2))}),
-        alerts=[{**alert, "severity": "warning", "docs": "docs/alerts.md#sprawldiskslow"}],
+        alerts=holding("SprawlDiskSlow", slow),
         voters=(VoterLag(1, 0), VoterLag(2, 0), VoterLag(3, 99_000)),
         disks={3: (Disk("/data", 100, 50, False, ()),)},
     )
     findings = {finding.check: finding for finding in diagnose(known)}
     assert (findings["disk"].level, findings["disk"].title) == (Level.WARNING, "broker 3: /data")
-    assert findings["disk"].message == (
-        "syncs on the disk of broker 3 take 412 ms (2.0 ms on broker 1, 11 ms on broker 2). The broker stepped aside "
-        "at 405 ms, and returns when it is well"
-    )
-    assert "slow disk of broker 3" in findings["under-replicated"].remedy
-    assert findings["controller"].remedy == "see the slow disk of broker 3"
-
-
-def test_slowness_of_all_disks_is_an_alert_after_a_minute():
-    alerts = Alerts(built_in())
-    assert not alerts.evaluate(Readings(0.0, sync_ms=400.0))
-    [change] = alerts.evaluate(Readings(60.0, sync_ms=400.0))
-    assert (change.alert.name, "400 ms" in change.alert.text) == ("SprawlSyncsSlow", True)
+    assert all(time in findings["disk"].cause for time in ("412 ms", "2.0 ms", "11 ms", "405 ms"))
+    assert findings["under-replicated"].caused_by == findings["controller"].caused_by == (findings["disk"].id,)

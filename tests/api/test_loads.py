@@ -5,15 +5,19 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
 from sprawl.api.asking import CallerQueries
-from sprawl.handlers.local_queries import ALERTS, LOAD, TRAFFIC
-from sprawl.operations.doctor import Level, diagnose
+from sprawl.contract.calls import NodeAnswers
+from sprawl.contract.diagnosis import (
+    Level,
+)
+from sprawl.handlers.local_queries import LOAD, TRAFFIC
+from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.loads import is_overloaded, load_row
-from sprawl.reporting import conditions
 from sprawl.reporting.node_load import LoopUse
 from tests.api.asked import asked
 from tests.operations.test_incidents import facts
@@ -22,7 +26,7 @@ SHOP = SimpleNamespace(client_id="shop", principal="User:app", client_host="10.0
 
 
 async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypatch):
-    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    monkeypatch.setattr("sprawl.alerts.load.BUSY_SECONDS", 0.0)
     async with asked(tmp_path) as api:
         world = api.world
         await world.create("orders")
@@ -58,7 +62,7 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
 
 
 async def test_a_busy_node_with_room_raises_no_alert_and_tells_the_balancer(tmp_path, monkeypatch):
-    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    monkeypatch.setattr("sprawl.alerts.load.BUSY_SECONDS", 0.0)
     async with asked(tmp_path) as api:
         api.world.loop_use = LoopUse(busy=0.97, cores=0.97, longest_lag=0.0, usual_lag=0.0)
         for _ in range(20_000):
@@ -85,7 +89,7 @@ def test_an_earlier_version_has_no_fullness_and_is_overloaded_by_its_busy_time()
 
 
 async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_path, monkeypatch):
-    monkeypatch.setattr(conditions, "BUSY_SECONDS", 0.0)
+    monkeypatch.setattr("sprawl.alerts.load.BUSY_SECONDS", 0.0)
     async with asked(tmp_path) as api:
         for busy in (0.97, 0.1):
             api.world.loop_use = LoopUse(busy=busy, cores=busy, longest_lag=0.0)
@@ -103,6 +107,7 @@ class MixedCluster:
     """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs, and 5 is dead."""
 
     runtime = SimpleNamespace(clock=SimpleNamespace(wall_ms=lambda: 0))
+    calls = SimpleNamespace(ask=AsyncMock(return_value=NodeAnswers({1: [], 2: [], 3: []}, [4])))
 
     def active_nodes(self):
         return [1, 2, 3, 4]
@@ -117,13 +122,13 @@ class MixedCluster:
         return {4}
 
     async def by_node(self, nodes, caller, method, **arguments):
-        known = {ALERTS: {1: [], 2: [], 3: []}, LOAD: {1: {}}, TRAFFIC: {1: [None], 2: [[0, 0, 0]], 3: [None]}}[method]
+        known = {LOAD: {1: {}}, TRAFFIC: {1: [None], 2: [[0, 0, 0]], 3: [None]}}[method]
         return {node: known[node] for node in nodes if node in known}, [node for node in nodes if node not in known]
 
 
 async def test_a_node_that_checks_no_alerts_is_named():
     cluster = CallerQueries(MixedCluster(), None)
-    assert [(alert["name"], alert["node"]) for alert in await cluster.alerts()] == [("SprawlNodeUnwatched", 3)]
+    assert [(alert.kind, alert.node) for alert in await cluster.alerts()] == [("SprawlNodeUnwatched", 3)]
     assert cluster.missed == {4}
 
 

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from sprawl.api.asking import RecentFacts
 from sprawl.api.declarations import Caller
-from sprawl.operations.doctor import Facts
+from sprawl.operations.doctor.facts import Facts
 from sprawl.security.access import ANONYMOUS
 from tests.admin.test_doctor import WELL
 

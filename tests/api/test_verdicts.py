@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
 from sprawl.admin.session import Session, Target
 from sprawl.admin.tui import survey
-from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
+from sprawl.contract.diagnosis import (
+    Level,
+    Subject,
+)
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.operations.group_lags import group_lags
-from sprawl.reporting.alerts import Alert, Severity
+from sprawl.reporting.alerts import AlertState
+from tests.alerts.staged import alert_of, verdict_of
 from tests.api.asked import RESTRICTED, Asked, asked
 from tests.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember, lags
 
-HOT = Verdict("billing", "orders", VerdictKind.HOT_KEY, VerdictLevel.WARNING, "one key", "split it", key="tenant-7")
+HOT = verdict_of(VerdictKind.HOT_KEY, cause="one key", key="tenant-7")
 HELD = replace(HOT, kind=VerdictKind.OPEN_TRANSACTION, key=None, transactional_id="etl", command="txn describe etl")
 
 
@@ -27,9 +34,9 @@ async def deny(api: Asked, kind: str, name: str, operation: str) -> None:
 
 async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
-        monitoring = api.world.built[0].monitoring
-        monitoring.verdicts.latest = [HELD, replace(HOT, group="well", level=VerdictLevel.OK)]
-        monitoring.history.alerts = [Alert("SprawlConsumerStuck", Severity.WARNING, "billing/orders", 0, 0, "a; b")]
+        diagnosis = api.world.built[0].diagnosis
+        diagnosis.verdicts = [HELD, replace(HOT, group="well", level=Level.OK)]
+        diagnosis.alerts = [AlertState(alert_of("SprawlConsumerStuck", Subject.group("billing", "orders")), 0.0)]
         for checks in ("all", "quick"):
             findings = await api.get(f"/v1/doctor?checks={checks}")
             (finding,) = (row for row in findings if row["level"] == "warning" and row["check"] != "disk")
@@ -49,7 +56,7 @@ async def test_the_doctor_shows_a_verdict_once_with_its_command(tmp_path: Path) 
 )
 async def test_keys_and_transactional_ids_need_their_rights(tmp_path: Path, denied: tuple, shown: list[str]) -> None:
     async with asked(tmp_path, **RESTRICTED) as api:
-        api.world.built[0].monitoring.verdicts.latest = [HOT, HELD]
+        api.world.built[0].diagnosis.verdicts = [HOT, HELD]
         await deny(api, *denied)
         answer = str(await api.get("/v1/verdicts"))
         assert [secret for secret in ("tenant-7", "etl") if secret in answer] == shown
@@ -57,7 +64,7 @@ async def test_keys_and_transactional_ids_need_their_rights(tmp_path: Path, deni
 
 async def test_a_masked_key_is_hidden(tmp_path: Path) -> None:
     async with asked(tmp_path, **RESTRICTED, sprawl_masked_fields="orders:key") as api:
-        api.world.built[0].monitoring.verdicts.latest = [HOT]
+        api.world.built[0].diagnosis.verdicts = [HOT]
         await deny(api, "topic", "orders", "alter")
         (verdict,) = await api.get("/v1/verdicts")
         assert (verdict["key"], verdict["message"]) == (None, "one key")
@@ -88,7 +95,8 @@ async def test_transaction_markers_are_no_lag(tmp_path: Path, monkeypatch: pytes
         (row,) = await api.get("/v1/groups/billing/lag")
         assert (measured["records"], measured["seconds"], row["lag"], row["next_offset"]) == (0, 0, 0, 11)
         session = Session(api.world.client, Target((), 60.0), api.world.runtime)
-        monkeypatch.setattr(session, "verdicts", lambda: api.get("/v1/verdicts"))
+        verdicts = msgspec.convert(await api.get("/v1/verdicts"), list[Verdict])
+        monkeypatch.setattr(session, "verdicts", AsyncMock(return_value=verdicts))
         listed = [*await group_lags(session), *await survey.Survey().group_lags(session)]
         assert [group.lag for group in listed] == [0, 0]
         await api.world.produce("orders", 2)

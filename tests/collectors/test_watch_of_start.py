@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 
 from sprawl.collectors.watch import Watch
-from sprawl.reporting.alerts import AlertChange
+from sprawl.reporting.alerts import AlertState
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.webhook import Webhook
 from tools.simulated_runtime import Simulation
@@ -14,7 +14,7 @@ from tools.simulated_runtime import Simulation
 class Receiver(Webhook):
     """Keeps the changes instead of sending them."""
 
-    changes: list[AlertChange]
+    changes: list[AlertState]
 
     def notify(self, changes: object, now: float, now_ms: int) -> None:
         self.changes += changes  # type: ignore[operator]
@@ -32,7 +32,7 @@ def test_a_start_without_end_is_an_alert_until_clients_are_served() -> None:
         assert "sprawl_starting 1" in registry.render()
         await asyncio.sleep(20)
         [firing] = receiver.changes
-        assert (firing.firing, firing.alert.name) == (True, "SprawlNotStarted")
+        assert (firing.firing, firing.alert.kind) == (True, "SprawlNotStarted")
         assert firing.alert.text.endswith("waiting for the controller: start voters")
         watch.start()
         assert [each.firing for each in receiver.changes] == [True, False]

@@ -13,7 +13,6 @@ import pytest
 from sprawl.api.delays import summed
 from sprawl.delays.copy_producer import CopyProducer
 from sprawl.reading.batches import StoredBatches
-from sprawl.reporting.conditions import delivery_late
 from sprawl.wire.client import ClientError
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused
@@ -24,6 +23,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests.alerts.staged import holding
 from tests.api.asked import RESTRICTED, Asked, asked
 
 HOUR = 3_600_000
@@ -100,11 +100,11 @@ async def test_records_wait_for_a_target_that_is_gone_and_the_alert_says_why(tmp
         await api.world.delete("orders")
         await send(api, (b"a", b"kept", 0))
         await until(api, DUE, lambda found: found["records"] and found["late_seconds"] and found["problems"])
-        (alert,) = delivery_late(await api.world.watch._readings())
+        (alert,) = holding("SprawlDeliveryLate", api.world.watch)
         assert "'orders' was deleted: create it again" in alert.text
         await api.world.create("orders")
         assert await delivered(api, 1) == ["kept"]
-        assert not list(delivery_late(await api.world.watch._readings()))
+        assert not holding("SprawlDeliveryLate", api.world.watch)
 
 
 async def test_deleted_records_are_not_delivered(tmp_path: Path) -> None:
@@ -207,7 +207,7 @@ async def test_a_record_that_the_target_has_come_to_refuse_holds_back_no_other(
         await api.ask("POST", DUE)
         due = await until(api, DUE, lambda due: due["records"] == 1 and due["problems"])
         assert reason in due["problems"][0]["problem"]
-        (alert,) = delivery_late(await api.world.watch._readings())
+        (alert,) = holding("SprawlDeliveryLate", api.world.watch)
         assert reason in alert.text
         await alter_target(api, {name: lenient})
         await api.ask("POST", DUE)

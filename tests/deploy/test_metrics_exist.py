@@ -7,11 +7,9 @@ import re
 from pathlib import Path
 from typing import Any
 
-import pytest
 import yaml  # type: ignore[import-untyped]
 
-from sprawl.reporting.alerts import AlertRule
-from sprawl.reporting.conditions import built_in
+from sprawl.alerts.catalog import RULES
 from tests.collectors.watched import watched
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
@@ -80,10 +78,10 @@ def test_panels_have_places_and_numbers_of_their_own() -> None:
         taken |= cells
 
 
-@pytest.mark.parametrize("rule", built_in(), ids=lambda rule: rule.name)
-def test_each_built_in_alert_has_its_prometheus_rule(rule: AlertRule) -> None:
-
-    found = {each["alert"]: each for each in rules()}[rule.name]
-    assert found["labels"]["severity"] == rule.severity
-    seconds = {"s": 1, "m": 60}[found["for"][-1]] * int(found["for"][:-1])
-    assert seconds == rule.after
+def test_each_built_in_alert_has_its_prometheus_rule() -> None:
+    units = {"s": 1, "m": 60}
+    exported = {
+        rule["alert"]: (rule["labels"]["severity"], int(rule["for"][:-1]) * units[rule["for"][-1]]) for rule in rules()
+    }
+    kinds = [rule.kind for rule in RULES.values() if rule.kind.expr is not None]
+    assert exported == {kind.name: (kind.level, kind.after if kind.expr else 0) for kind in kinds}

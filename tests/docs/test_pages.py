@@ -6,12 +6,19 @@ import os
 import re
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
+from pkgutil import iter_modules
 
 import pytest
 
-from sprawl.operations.doctor import PAGES
-from sprawl.reporting.conditions import built_in
+from sprawl.alerts.catalog import RULES
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Level,
+)
+from sprawl.operations import doctor
+from sprawl.operations.doctor.kinds import ProblemKind, unchecked
 from tools.docs import DOCS, stale
 
 
@@ -39,10 +46,16 @@ def test_the_site_builds_without_a_dead_link(tmp_path: Path) -> None:
 
 def test_the_manual_says_what_to_do_about_each_alert() -> None:
     text = (DOCS / "alerts.md").read_text()
-    assert [rule.name for rule in built_in() if f"\n### {rule.name}\n" not in text] == []
+    assert [name for name in RULES if f"\n### {name}\n" not in text] == []
 
 
-@pytest.mark.parametrize("place", sorted(set(PAGES.values())))
+def pages_of_the_doctor() -> set[str]:
+    modules = [import_module(module.name) for module in iter_modules(doctor.__path__, f"{doctor.__name__}.")]
+    kinds = [kind for module in modules for kind in vars(module).values() if isinstance(kind, ProblemKind)]
+    return {f"docs/{kind.page}" for kind in (*kinds, unchecked(DoctorCheck.LAG)) if kind.level is not Level.OK}
+
+
+@pytest.mark.parametrize("place", sorted(pages_of_the_doctor()))
 def test_the_doctor_names_sections_that_exist(place: str) -> None:
     page, _, anchor = place.partition("#")
     headings = re.findall(r"^#+ (.+)$", (DOCS.parent / page).read_text("utf-8"), re.MULTILINE)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from types import SimpleNamespace
 from typing import Any
 
 import msgspec
@@ -12,11 +11,11 @@ import pytest
 from sprawl.links.verify.findings import LinkVerification, MoveStep
 from sprawl.operations.links import obstacles_of
 from sprawl.quorum.image import ConfigKind
-from sprawl.reporting.conditions import link_stopped
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch
+from tests.alerts.staged import holding
 from tests.links.test_operators_simulated import NOW, Pair, tell
 from tests.links.test_planted_faults import bug
 from tests.links.test_verify_simulated import (
@@ -376,7 +375,7 @@ def test_no_advice_and_no_refresh_deletes_the_last_copy(is_archive: bool) -> Non
             await asyncio.sleep(LOOKS)
             (finding,) = await mattering(pair)
             assert "link failover" in finding
-            (alert,) = link_stopped(SimpleNamespace(stopped_mirrors=services_of(pair).mirrors.service.stopped()))
+            (alert,) = holding("SprawlLinkStopped", {"services": services_of(pair)})
             assert "link refresh" not in finding + str(alert)
         with pytest.raises(ApiError, match="`link failover` keeps the records"):
             await pair.ask("refresh", topics=[TOPIC])

@@ -31,4 +31,4 @@ async def test_repeated_events_are_left_out(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(events, "Reader", StoredEvents)
     monkeypatch.setattr(events, "_place", place)
     found = events.read_events(None, last=9, follow=False, kinds=())  # type: ignore[arg-type]
-    assert [each.get("id") async for each in found] == ["a", ["b"], None, None]
+    assert [record.event.id async for record in found] == ["a", None, None]

@@ -10,12 +10,13 @@ from types import SimpleNamespace
 import pytest
 
 from sprawl.reporting import client_harm
-from sprawl.reporting.client_harm import ClientHarm, HarmKind, Validity
+from sprawl.reporting.client_harm import ClientHarm, Validity
 from sprawl.security.key_stores import client_context
 from sprawl.wire.client import KafkaClient
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import InitProducerIdRequest, InitProducerIdResponse
+from tests.alerts.staged import holding
 from tests.collectors.watched import watched
 from tools.certificates import Authority
 
@@ -27,7 +28,7 @@ def client(client_id: str = "shop", host: str = "10.0.0.1") -> SimpleNamespace:
 
 
 def texts(harm: ClientHarm, now: float) -> list[str]:
-    return [held.text for conditions in harm.look(now, now).values() for held in conditions]
+    return [f"{held.cause}; {held.step}" for conditions in harm.look(now, now).values() for held in conditions]
 
 
 def test_a_producer_for_each_record_is_named_although_its_client_id_counts_up() -> None:
@@ -97,7 +98,10 @@ async def test_a_node_counts_new_producers_and_connections(tmp_path: Path, monke
         while sum(world.built[2].connections().values()) > 1:
             await asyncio.sleep(0.01)
         await world.watch.measure()
-        assert {alert.name for alert in world.watch.alerts.firing} >= {HarmKind.PRODUCERS, HarmKind.CONNECTIONS}
+        assert {state.alert.kind for state in world.watch.alerts.firing} >= {
+            "SprawlProducerChurn",
+            "SprawlConnectionChurn",
+        }
         assert world.values()['sprawl_harmful_clients{harm="producers"}'] == 1
 
 
@@ -120,5 +124,5 @@ async def test_a_node_sees_the_certificate_of_a_client(tmp_path: Path) -> None:
         while world.built[2].connections()["SSL"]:
             await asyncio.sleep(0.01)
         await world.watch.measure()
-        (alert,) = (alert for alert in world.watch.alerts.firing if alert.name == HarmKind.CERTIFICATE)
+        (alert,) = holding("SprawlClientCertificateExpiring", world.watch)
         assert "client shop (User:CN=ann on 127.0.0.1) expires in 3.0 days" in alert.text

@@ -6,11 +6,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from sprawl.operations.alerts import cause_and_step
-from sprawl.reporting.alerts import Alerts, Readings
-from sprawl.reporting.conditions import built_in
-from sprawl.reporting.node_load import NodeLoad, SmallBatches, costliest, overload_text
+from sprawl.alerts.load import NodeOverloaded, overload
+from sprawl.reporting.node_load import NodeLoad, SmallBatches, costliest
 from sprawl.reporting.producer_traffic import MOST_PRODUCERS, ProducerCounts, ProducerTraffic
+from tests.alerts.staged import node_with
 
 SINGLE = ProducerCounts("shop: eu", "User:app", "10.0.0.5", 90_000, 90_000, 90_000, 18_000_000)
 BULK = ProducerCounts("backup", "User:app", "10.0.0.6", 1000, 1000, 1_000_000, 1_000_000_000)
@@ -55,7 +54,7 @@ def test_users_with_one_client_id_are_told_apart():
 @pytest.mark.parametrize(
     ("producers", "cores", "step"),
     [
-        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop:eu', for example to 100, or add nodes"),
+        ([SINGLE, BULK], 0.95, "raise linger.ms of client 'shop: eu', for example to 100, or add nodes"),
         ([BULK, RARE], 0.95, "add nodes"),
         ([RARE], 0.95, "add nodes"),
         ([], 0.95, "add nodes"),
@@ -63,19 +62,15 @@ def test_users_with_one_client_id_are_told_apart():
     ],
     ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
 )
-def test_the_step_fits_the_cause(producers, cores, step):
-    text = overload_text(NodeLoad(0.97, cores, full=1.1), SmallBatches.among(producers, 10.0, cores))
-    assert cause_and_step({"name": "SprawlNodeOverloaded", "text": text})[1] == step
+def test_wording_of_the_step_fits_the_cause(producers, cores, step):
+    held = overload(NodeLoad(0.97, cores, full=1.1), SmallBatches.among(producers, 10.0, cores))
+    assert held.step == step
 
 
 @pytest.mark.parametrize("compiled", [True, False])
-def test_an_overloaded_node_says_if_it_is_not_compiled(compiled):
-    alerts = Alerts(built_in())
-    for look in range(3):
-        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, full=1.5, compiled=compiled)))
-    (alert,) = alerts.firing
-    cause, step = cause_and_step({"name": alert.name, "text": alert.text})
-    assert ("not compiled" in cause, "C compiler" in step) == (not compiled, not compiled)
+def test_wording_of_an_overload_says_if_it_is_not_compiled(compiled):
+    held = overload(NodeLoad(busy=1.0, cores=1.0, full=1.5, compiled=compiled), None)
+    assert ("not compiled" in held.cause, "C compiler" in held.step) == (not compiled, not compiled)
 
 
 def test_only_clients_that_cost_about_as_much_count_as_such_clients():
@@ -91,9 +86,8 @@ def test_the_total_of_batches_is_current_within_a_period():
 
 
 def test_the_alert_ignores_the_start_fires_at_once_and_does_not_flap():
-    alerts = Alerts(built_in())
-    firing = []
+    condition, holds = NodeOverloaded.new_condition(), []
     for look, full in enumerate((2.0, 1.5, 0.95, 1.02, 0.85, 0.7)):
-        alerts.evaluate(Readings(10.0 * look, load=NodeLoad(busy=1.0, cores=1.0, full=full)))
-        firing.append([alert.name for alert in alerts.firing])
-    assert firing == [[], [], [], ["SprawlNodeOverloaded"], ["SprawlNodeOverloaded"], []]
+        load = SimpleNamespace(latest=NodeLoad(busy=1.0, cores=1.0, full=full), small_batches=None)
+        holds.append(bool(list(condition(node_with({"load": load, "services.runtime.clock.monotonic()": 10 * look})))))
+    assert (holds, NodeOverloaded.kind.after) == ([False, False, False, True, True, False], 0)

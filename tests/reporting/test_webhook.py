@@ -10,12 +10,13 @@ from typing import Any
 import pytest
 
 from sprawl.reporting import webhook
-from sprawl.reporting.alerts import Alert, AlertChange, Severity
+from sprawl.reporting.alerts import AlertState
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.reporting.webhook import Webhook
 from sprawl.runtime.real import RealRuntime
+from tests.alerts.staged import alert_of
 
-ALERT = Alert("SprawlDiskFilling", Severity.WARNING, "node", 90.0, 1.5, "disk full in 1.5 days")
+ALERT = alert_of("SprawlDiskFilling", text="disk full in 1.5 days")
 
 
 class Receiver:
@@ -42,9 +43,9 @@ async def told(receiver: Receiver, count: int) -> list[dict[str, Any]]:
     hook = Webhook(f"http://ann:p%40ss@127.0.0.1:{port}/alerts?key=1", "rack-1/1", runtime)
     running = asyncio.create_task(hook.run())
     try:
-        hook.notify([AlertChange(ALERT, firing=True)], 100.0, 1_700_000_000_000)
+        hook.notify([AlertState(ALERT, 90.0, firing=True)], 100.0, 1_700_000_000_000)
         hook.notify([], 110.0, 1_700_000_010_000)
-        hook.notify([AlertChange(ALERT, firing=False)], 120.0, 1_700_000_020_000)
+        hook.notify([AlertState(ALERT, 90.0, firing=False)], 120.0, 1_700_000_020_000)
         async with asyncio.timeout(60):
             while len(receiver.got) < count:
                 receiver.news.clear()

@@ -16,10 +16,15 @@ from dataclasses import asdict
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
+import msgspec
+
 from sprawl import __version__
 from sprawl.api.topics import TOPIC
 from sprawl.console.pages import console_pages
-from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
+from sprawl.contract.diagnosis import (
+    Level,
+)
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.operations.links import summary, with_progress
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
@@ -345,11 +350,15 @@ class PretendedCluster:
         names = [group] if group else [lag["group"] for lag in self._lags()]
         well = [
             Verdict(
-                name, "orders.placed", VerdictKind.WELL, VerdictLevel.OK, f"group {name} keeps up with orders.placed"
+                group=name,
+                topic="orders.placed",
+                kind=VerdictKind.WELL,
+                level=Level.OK,
+                cause=f"group {name} keeps up with orders.placed",
             )
             for name in names
         ]
-        return [{**asdict(verdict), "markers": []} for verdict in well]
+        return msgspec.json.decode(msgspec.json.encode(well))
 
     def _lags(self) -> Any:
         return [

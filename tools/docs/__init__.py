@@ -13,7 +13,8 @@ DOCS: Final = Path(__file__).parents[2] / "docs"
 def pages() -> dict[Path, str]:
     written = {"configuration": settings, "protocol": protocol, "commands": commands, "http-routes": http_routes}
     written |= {"alerts": alerts, "evidence": evidence}
-    return {DOCS / f"{name}.md": module.page() for name, module in written.items()}
+    rules = {DOCS.parent / "deploy/prometheus/rules.yaml": alerts.prometheus_rules()}
+    return rules | {DOCS / f"{name}.md": module.page() for name, module in written.items()}
 
 
 def stale() -> list[Path]:

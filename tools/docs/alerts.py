@@ -1,35 +1,58 @@
-"""docs/alerts.md: every alert, with the severity and the delay of its rule, and its text in `alert_remedies.md`."""
+"""Writes docs/alerts.md and Prometheus' rules from the declarations in `sprawl.alerts`."""
 
 from __future__ import annotations
 
+import inspect
+import json
 import re
-from pathlib import Path
 from typing import Final
 
-from sprawl.operations.alerts import UNWATCHED
-from sprawl.reporting.alerts import Severity
-from sprawl.reporting.conditions import built_in
+from sprawl.alerts.catalog import RULES
+from sprawl.alerts.rule import AlertKind, AlertRule
 
-_REMEDIES: Final = Path(__file__).with_name("alert_remedies.md")
 _HEAD: Final = """# Alerts
 
 Each alert with its cause and the next step. [Monitoring](monitoring.md#alerts) says how to receive and silence alerts,
 and [operations](operations.md) what to do in the first minute.
 
-This page is generated from the rules and from `tools/docs/alert_remedies.md`.
+This page is generated from the declarations in `sprawl/alerts`.
 """
-
-
-def _opening(severity: Severity, seconds: float) -> str:
-    delay = f"{seconds / 60:g} min" if seconds >= 60 else f"{seconds:g} s"
-    return f"*{severity.value.capitalize()}{f', after {delay}' if seconds else ''}.*"
+_RULES_HEAD: Final = """# The broker's built-in alerts as rules for Prometheus: same names, same conditions.
+# `make docs` generates this file from the declarations in sprawl/alerts.
+groups:
+  - name: sprawl
+    rules:
+"""
+_SHORT_VARIABLE: Final = re.compile(r"(?<!\{\{ )\$(\w+)")
 
 
 def page() -> str:
-    openings = {rule.name: _opening(rule.severity, rule.after) for rule in built_in()}
-    openings[UNWATCHED] = _opening(Severity.WARNING, 0)
-    _, *parts = re.split(r"^### (\w+)\n\n", _REMEDIES.read_text("utf-8"), flags=re.MULTILINE)
-    remedies = dict(zip(parts[::2], parts[1::2], strict=True))
-    if unmatched := openings.keys() ^ remedies.keys():
-        raise ValueError(f"each alert needs a rule, and a section in {_REMEDIES.name}: {', '.join(sorted(unmatched))}")
-    return _HEAD + "".join(f"\n### {name}\n\n{openings[name]} {text.strip()}\n" for name, text in remedies.items())
+    return _HEAD + "".join(map(section, RULES.values()))
+
+
+def section(rule: AlertRule) -> str:
+    kind = rule.kind
+    if not rule.declared.__doc__:
+        raise ValueError(f"the condition of {kind.name} needs a docstring, which is its section of alerts.md")
+    delay = f"{kind.after / 60:g} min" if kind.after >= 60 else f"{kind.after:g} s"
+    opening = f"*{kind.level.capitalize()}{f', after {delay}' if kind.after else ''}.*"
+    return f"\n### {kind.name}\n\n{opening} {inspect.cleandoc(rule.declared.__doc__)}\n"
+
+
+def prometheus_rules() -> str:
+    return _RULES_HEAD + "".join(prometheus_rule(rule.kind) for rule in RULES.values() if rule.kind.expr is not None)
+
+
+def prometheus_rule(kind: AlertKind) -> str:
+    """Returns one rule as YAML. A rule without an expression has no delay, because the node has waited already."""
+    seconds = round(kind.after) if kind.expr else 0
+    expression = kind.expr or f'sprawl_alerts_firing{{alertname="{kind.name}"}} > 0'
+    summary = _SHORT_VARIABLE.sub(r"{{ $labels.\1 }}", kind.summary).replace("$labels.value ", "$value ")
+    return f"""      - alert: {kind.name}
+        expr: >-
+          {expression}
+        for: {f"{seconds // 60}m" if seconds and seconds % 60 == 0 else f"{seconds}s"}
+        labels: {{severity: {kind.level}}}
+        annotations:
+          summary: {json.dumps(summary)}
+"""

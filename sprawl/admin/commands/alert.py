@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from collections.abc import Sequence
+from typing import Annotated
 
 import typer
 
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
-from sprawl.admin.session import run
+from sprawl.admin.output import Cells, flat_rows
+from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import lasted, utc
+from sprawl.contract.alerts import Alert
 from sprawl.operations import alerts
 from sprawl.operations.alerts import list_alerts, silence_alert, unknown_alerts
 
@@ -23,26 +26,40 @@ def alert_list(where: NodeTarget, output: OutputOption = None, watch: Watch = No
     Example: `sprawl-admin alert list`
     """
 
-    async def work(session: Any) -> list[dict[str, Any]]:
-        found = await list_alerts(session)
+    async def work(session: Session) -> Sequence[object]:
+        firing = await list_alerts(session)
         if unknown := await unknown_alerts(session):
             typer.echo(f"incomplete: {unknown}", err=True)
-        if not for_people(output):
-            return found
-        return [
-            {
-                "severity": each["severity"],
-                "name": each["name"],
-                "subject": each["subject"],
-                "node": each["node"],
-                "for": lasted(each["for_seconds"] * 1000),
-                "silenced_until": utc(each["silenced_until"]),
-                "text": each["text"],
-            }
-            for each in found
-        ]
+        return flat_rows(firing, output, _table_cells if for_people(output) else _csv_cells)
 
     listed(where, work, output, watch)
+
+
+def _table_cells(alert: Alert) -> Cells:
+    return {
+        "severity": alert.level,
+        "name": alert.kind,
+        "subject": alert.subject,
+        "node": alert.node,
+        "for": lasted(int(alert.for_seconds * 1000)),
+        "silenced_until": utc(alert.silenced_until),
+        "text": alert.text,
+    }
+
+
+def _csv_cells(alert: Alert) -> Cells:
+    return {
+        "command": alert.command,
+        "node": alert.node,
+        "name": alert.kind,
+        "severity": alert.level,
+        "subject": alert.subject,
+        "for_seconds": alert.for_seconds,
+        "value": alert.value,
+        "text": alert.text,
+        "docs": alert.docs,
+        "silenced_until": alert.silenced_until,
+    }
 
 
 @app.command("silence")

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Sequence
-from dataclasses import asdict
 from typing import Annotated, Any
 
 import typer
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
-from sprawl.admin.output import visible
+from sprawl.admin.output import Cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.operations.doctor import CHECKS, RESTART_CHECKS, Finding, Level, is_well
-from sprawl.operations.doctor_facts import examine, examine_stop
+from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
+from sprawl.operations.doctor.examination import examine, examine_stop
+from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.errors import UNHEALTHY, USAGE
 from sprawl.operations.listings import describe_cluster
 
@@ -68,46 +69,50 @@ def cluster_doctor(
     seconds = wait_seconds if wait else 0.0
     if machine and rack:
         fail("name either --machine or --rack.", USAGE)
+    checks: Sequence[DoctorCheck] = RESTART_CHECKS if wait else CHECKS
     if machine or rack:
-        _check_stop(where, "rack" if rack else "machine", rack or machine, seconds, output)
-        return
-    bad = {Level.CRITICAL, *([Level.WARNING] if strict else []), *([Level.UNKNOWN] if wait else [])}
-    checks = RESTART_CHECKS if wait else CHECKS
-    findings = run(where, lambda session: examine(session, most_lag, bad, seconds, checks), once=wait)
-    if chosen(output) is Output.TABLE:
-        _show(findings)
+        bad = {Level.CRITICAL, Level.UNKNOWN}  # a check that was not possible fails: scripts stop the machine next
+        checks = (DoctorCheck.MACHINES,)
+        place = Subject(SubjectType.RACK, rack) if rack else Subject(SubjectType.MACHINE, machine)
+        findings = run(where, lambda session: examine_stop(session, place, seconds), once=seconds > 0)
     else:
-        show_rows([asdict(finding) for finding in findings], output)
+        bad = {Level.CRITICAL, *([Level.WARNING] if strict else []), *([Level.UNKNOWN] if wait else [])}
+        findings = run(where, lambda session: examine(session, most_lag, bad, seconds, checks), once=wait)
+    if chosen(output) is Output.TABLE:
+        _show(findings, checks if machine or rack else CHECKS)
+    else:
+        show_rows(flat_rows(findings, output, _cells), output)
     if not is_well(findings, bad, checks):
         raise typer.Exit(UNHEALTHY)
 
 
-def _check_stop(where: Target, kind: str, name: str, seconds: float, output: Output | None) -> None:
-    """A check that was not possible fails too, because scripts stop the machine next."""
-    findings = run(where, lambda session: examine_stop(session, kind, name, seconds), once=seconds > 0)
-    if chosen(output) is Output.TABLE:
-        _show(findings, ("machines",))
-    else:
-        show_rows([asdict(finding) for finding in findings], output)
-    if not is_well(findings, (Level.CRITICAL, Level.UNKNOWN)):
-        raise typer.Exit(UNHEALTHY)
+def _cells(finding: Finding) -> Cells:
+    return {
+        "check": finding.check,
+        "level": finding.level,
+        "subject": finding.subject,
+        "message": finding.cause,
+        "remedy": finding.remedy,
+        "docs": finding.docs,
+        "command": finding.command,
+    }
 
 
 def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
-    """Prints a paragraph for each finding, because commands and pages must stay whole on any terminal."""
+    """Prints a paragraph for each incident, because commands and pages must stay whole on any terminal."""
     colours = {Level.CRITICAL: "red", Level.WARNING: "yellow", Level.OK: "green"}
-    for each in findings:
-        if each.level is Level.OK:
-            continue
-        typer.secho(f"{each.level}: {visible(each.title)}", fg=colours.get(each.level), bold=True)
-        typer.echo(f"  {visible(each.message)}")
-        typer.echo(f"  next: {visible(each.remedy)}")
-        typer.echo(f"  page: {each.docs}\n")
+    for incident in incidents_of(findings):
+        typer.secho(f"{incident.level}: {visible(incident.title)}", fg=colours.get(incident.level), bold=True)
+        typer.echo(f"  {visible(incident.cause)}")
+        for effect in incident.effects:
+            typer.echo(f"  - {visible(effect)}")
+        typer.echo(f"  next: {visible(incident.remedy)}")
+        typer.echo(f"  page: {incident.docs}\n")
     for finding in findings:
-        if finding.check in ("machines", "load", "backup") and finding.level is Level.OK:
-            typer.echo(f"{visible(finding.title)}: {visible(finding.message)}")
+        if finding.check in (DoctorCheck.MACHINES, DoctorCheck.LOAD, DoctorCheck.BACKUP) and finding.level is Level.OK:
+            typer.echo(f"{visible(finding.title)}: {visible(finding.cause)}")
     checked = {finding.check for finding in findings}
-    not_concerned = {"backup"} if "alerts" in checked else set()  # a broker serves HTTP, so there is no cloud tier
+    not_concerned = {DoctorCheck.BACKUP} if DoctorCheck.ALERTS in checked else set()  # with HTTP: no cloud tier
     if unchecked := [check for check in checks if check not in checked | not_concerned]:
         typer.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
     ailing = {finding.check for finding in findings if finding.level is not Level.OK}

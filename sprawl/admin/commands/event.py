@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import json
 from contextlib import aclosing
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from sprawl.admin.options import OutputOption, for_people, show_rows
-from sprawl.admin.output import visible
+from sprawl.admin.output import all_cells, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.contract.events import ListedEvent
 from sprawl.operations.events import events
 
 if TYPE_CHECKING:
@@ -33,8 +34,8 @@ def event_list(
     Example: `sprawl-admin event list --limit 20`
     """
 
-    async def work(session: Session) -> list[dict[str, Any]]:
-        return [row async for row in events(session, last=limit, follow=False, kinds=tuple(kinds or ()))]
+    async def work(session: Session) -> list[ListedEvent]:
+        return [event async for event in events(session, last=limit, follow=False, kinds=tuple(kinds or ()))]
 
     show_rows(run(where, work)[-limit:], output)
 
@@ -55,10 +56,10 @@ def event_watch(
 
     async def work(session: Session) -> None:
         shown = 0
-        async with aclosing(events(session, last=tail, follow=True, kinds=tuple(kinds or ()))) as found:
-            async for row in found:
-                text = "  ".join(visible(row[name]) for name in ("time", "kind", "subject", "reason"))
-                typer.echo(text if plain else json.dumps(row, ensure_ascii=False))
+        async with aclosing(events(session, last=tail, follow=True, kinds=tuple(kinds or ()))) as stream:
+            async for event in stream:
+                text = "  ".join(map(visible, (event.time, event.kind, event.subject, event.reason)))
+                typer.echo(text if plain else json.dumps(all_cells(event), ensure_ascii=False))
                 shown += 1
                 if shown == count:
                     return

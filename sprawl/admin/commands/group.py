@@ -89,9 +89,9 @@ class Commands:
         verdicts, unjudged = description.pop("verdicts"), description.pop("unjudged")
         show(description, output, "partitions", wide=self._wide)
         for verdict in verdicts:
-            say(f"\n{verdict['kind']}: {visible(verdict['message'])}")
-            if verdict["remedy"]:
-                say(f"  next: {visible(': '.join(filter(None, (verdict['remedy'], verdict['command']))))}")
+            say(f"\n{verdict.kind}: {visible(verdict.cause)}")
+            if step := verdict.step_with_command:
+                say(f"  next: {visible(step)}")
         if unjudged:
             typer.echo(f"no verdict: {visible(unjudged)}", err=True)
 

@@ -15,8 +15,8 @@ from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
 from sprawl.admin.session import Session
-from sprawl.operations.doctor import Facts
-from sprawl.operations.doctor_facts import facts_of
+from sprawl.operations.doctor.examination import facts_of
+from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary, known_markers, lags_of, read_by_groups
 from sprawl.operations.groups import MarkerEnds

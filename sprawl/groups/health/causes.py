@@ -16,17 +16,19 @@ from __future__ import annotations
 
 import shlex
 from collections import Counter
-from dataclasses import replace
 from math import inf
 from typing import Final
 
+from msgspec.structs import replace
+
+from sprawl.contract.diagnosis import Level, Subject
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.groups.health.member_stays import MemberStays, slow_window
 from sprawl.groups.health.progress import STILL_SECONDS, PartitionProgress, ReadingRates, TopicProgress
-from sprawl.groups.health.verdict import Verdict, VerdictKind, VerdictLevel
 from sprawl.runtime.durations import duration_text
 
-_WARNING, _ADVICE, _OK = VerdictLevel.WARNING, VerdictLevel.ADVICE, VerdictLevel.OK
+_WARNING, _ADVICE, _OK = Level.WARNING, Level.ADVICE, Level.OK
 _DAY: Final = 86_400.0
 _LOOK_SECONDS: Final = 15.0
 """Time by which a look may notice a commit later than it happened."""
@@ -70,16 +72,21 @@ class TopicCase:
         self._records = sum(part.lag.records for part in self.partitions)
 
     def says(
-        self,
-        kind: VerdictKind,
-        level: VerdictLevel,
-        message: str,
-        remedy: str | None = None,
-        command: str | None = None,
+        self, kind: VerdictKind, level: Level, cause: str, step: str | None = None, command: str | None = None
     ) -> Verdict:
+        """Builds a verdict. `cause` begins with its verb, and the judge puts the group before it."""
         seconds = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
-        message = f"group {self.group} {message}"
-        return Verdict(self.group, self.topic, kind, level, message, remedy, command, behind_seconds=seconds)
+        return Verdict(
+            kind=kind,
+            level=level,
+            subjects=(Subject.group(self.group, self.topic),),
+            cause=cause,
+            step=step,
+            command=command,
+            group=self.group,
+            topic=self.topic,
+            behind_seconds=seconds,
+        )
 
     def command(self, verb: str, *more: str) -> str:
         return shlex.join(["sprawl-admin", "share" if self.facts.is_share else "group", verb, self.group, *more])
@@ -88,8 +95,8 @@ class TopicCase:
         verdict = self._cause() if self.behind else self._not_behind()
         unanswered = self.facts.unanswered.get(self.topic)
         if unanswered and verdict.level is not _WARNING:
-            message = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not answer"
-            return self.says(VerdictKind.UNKNOWN, VerdictLevel.UNKNOWN, message, "check the brokers")
+            cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not answer"
+            return self.says(VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers")
         return verdict
 
     def _not_behind(self) -> Verdict:
@@ -108,11 +115,11 @@ class TopicCase:
         if len(starts) >= _REPEATED:
             # Tools that read without commits come and go, too, but they leave their group.
             level = _ADVICE if all(stay.has_left for stay in starts) else _WARNING
-            message = f"has started {len(starts)} times without a first commit in {self.topic}: "
-            message += "its consumer may fail at one of the first records"
-            remedy = "read the consumer's log, or pass over the record with `group skip`. This shows the first records"
+            cause = f"has started {len(starts)} times without a first commit in {self.topic}: "
+            cause += "its consumer may fail at one of the first records"
+            step = "read the consumer's log, or pass over the record with `group skip`. This shows the first records"
             command = shlex.join(["sprawl-admin", "topic", "consume", self.topic, "--count", "10"])
-            return self.says(VerdictKind.CRASH_LOOP, level, message, remedy, command)
+            return self.says(VerdictKind.CRASH_LOOP, level, cause, step, command)
         return self.says(VerdictKind.UNKNOWN, _OK, f"has committed no offset in {self.topic}: its progress is unknown")
 
     def _cause(self) -> Verdict:
@@ -123,9 +130,9 @@ class TopicCase:
             return self._idle()
         has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
         if not self.is_moving and not has_just_begun and any(part.is_still(self.now) for part in self.behind):
-            message = f"has members, but has committed no progress in {self.topic}: {self._backlog()}"
-            remedy = "unless the consumers are paused on purpose, read their logs"
-            return self.says(VerdictKind.PAUSED, _ADVICE, message, remedy, self.command("describe", "--members"))
+            cause = f"has members, but has committed no progress in {self.topic}: {self._backlog()}"
+            step = "unless the consumers are paused on purpose, read their logs"
+            return self.says(VerdictKind.PAUSED, _ADVICE, cause, step, self.command("describe", "--members"))
         if self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
             return self.says(VerdictKind.WELL, _OK, f"kept up with {self.topic} at its latest commit")
         if self.rates is None or not any(part.is_moving(self.now) for part in self.behind):
@@ -165,21 +172,21 @@ class TopicCase:
                 return self._behind_transaction(part, _WARNING)
         return None
 
-    def _behind_transaction(self, part: PartitionProgress, level: VerdictLevel) -> Verdict:
+    def _behind_transaction(self, part: PartitionProgress, level: Level) -> Verdict:
         assert part.lag.unread is not None
         kind, transaction = VerdictKind.OPEN_TRANSACTION, part.lag.unread.transaction
         place = f"cannot read committed records of {self._name(part)} from offset {part.lag.unread.stable} on"
         if transaction is None:
-            message = f"{place}: producer {part.lag.unread.open_producer} has a transaction open there, "
-            message += "and no coordinator that answers knows it"
-            return self.says(kind, level, message, "abort the transaction", "sprawl-admin txn hanging")
+            cause = f"{place}: producer {part.lag.unread.open_producer} has a transaction open there, "
+            cause += "and no coordinator that answers knows it"
+            return self.says(kind, level, cause, "abort the transaction", "sprawl-admin txn hanging")
         client = f" of client {transaction.client}" if transaction.client else ""
         left = duration_text(max(transaction.timeout_seconds - transaction.age_seconds, 0.0))
-        message = f"{place}: a transaction{client} has been open for {duration_text(transaction.age_seconds)}, "
-        message += f"and times out in {left}"
-        remedy = "restart its producer, which aborts the transaction, and lower its transaction.timeout.ms"
+        cause = f"{place}: a transaction{client} has been open for {duration_text(transaction.age_seconds)}, "
+        cause += f"and times out in {left}"
+        step = "restart its producer, which aborts the transaction, and lower its transaction.timeout.ms"
         command = shlex.join(["sprawl-admin", "txn", "describe", transaction.transactional_id])
-        return replace(self.says(kind, level, message, remedy, command), transactional_id=transaction.transactional_id)
+        return replace(self.says(kind, level, cause, step, command), transactional_id=transaction.transactional_id)
 
     def _slow_poll(self) -> Verdict | None:
         stays = self._stays.slow(self.now)
@@ -196,12 +203,12 @@ class TopicCase:
         if not repeats and not (is_evident and stands):
             return None
         count = "1 rebalance" if len(stays) == 1 else f"{len(stays)} rebalances"
-        message = (
+        cause = (
             f"had {count} in {duration_text(slow_window(latest))} because members exceed max.poll.interval.ms: "
             f"{latest.member} left after {duration_text(limit)} without a poll. In {self.topic}, {self._backlog()}"
         )
-        remedy = "lower max.poll.records, or raise max.poll.interval.ms"
-        return self.says(VerdictKind.SLOW_POLL, _WARNING, message, remedy, self.command("describe", "--members"))
+        step = "lower max.poll.records, or raise max.poll.interval.ms"
+        return self.says(VerdictKind.SLOW_POLL, _WARNING, cause, step, self.command("describe", "--members"))
 
     def _crash_loop(self) -> Verdict | None:
         if self.facts.is_share or self._is_catching_up():
@@ -213,12 +220,12 @@ class TopicCase:
             if self.now - starts[-1] > _RESTART_SECONDS:
                 continue
             offset = part.lag.end - part.lag.records
-            message = f"has started {len(starts)} times at offset {offset} of {self._name(part)} without progress: "
-            message += "its consumer probably fails at this record, or at one soon after"
-            remedy = "mend the consumer, or pass over the record with `group skip`. This shows the record"
+            cause = f"has started {len(starts)} times at offset {offset} of {self._name(part)} without progress: "
+            cause += "its consumer probably fails at this record, or at one soon after"
+            step = "mend the consumer, or pass over the record with `group skip`. This shows the record"
             words = ["topic", "consume", self.topic, "--partition", str(part.lag.partition), "--from", str(offset)]
             command = shlex.join(["sprawl-admin", *words, "--count", "1"])
-            return self.says(VerdictKind.CRASH_LOOP, _WARNING, message, remedy, command)
+            return self.says(VerdictKind.CRASH_LOOP, _WARNING, cause, step, command)
         return None
 
     def _starts_at(self, part: PartitionProgress) -> list[float]:
@@ -248,7 +255,7 @@ class TopicCase:
                 verdict = self._stalled_at(part, owner, len(still) - 1)
                 if verdict is None or not self._is_starting(part):
                     return verdict
-                return replace(verdict, level=_ADVICE, message=f"{verdict.message}. The member may still be starting")
+                return replace(verdict, level=_ADVICE, cause=f"{verdict.cause}. The member may still be starting")
         return None
 
     def _is_starting(self, part: PartitionProgress) -> bool:
@@ -260,27 +267,27 @@ class TopicCase:
     def _stalled_at(self, part: PartitionProgress, owner: MemberFacts | None, more: int) -> Verdict | None:
         lag, kind = part.lag, VerdictKind.STALLED_PARTITION
         others = f", nor {more} more" if more else ""
-        message = (
+        cause = (
             f"no longer reads {self._name(part)}{others}, but keeps up elsewhere: offset {lag.end - lag.records} "
             f"has waited for {duration_text(lag.seconds or 0.0)}"
         )
         if not self.members:
             is_recent = lag.committed_ms is not None and self.facts.wall_ms - lag.committed_ms < _DAY * 1000
             level = _WARNING if lag.committed and is_recent else _ADVICE
-            remedy = "restart the consumer that has assigned this partition to itself"
-            return self.says(kind, level, message, remedy) if self.facts.chooses_partitions else None
+            step = "restart the consumer that has assigned this partition to itself"
+            return self.says(kind, level, cause, step) if self.facts.chooses_partitions else None
         rebalance = (
             None if self.facts.is_share else self.command("rebalance", *(["--member", owner.id] if owner else []))
         )
         if owner is None:
             level = _WARNING if part.still_for(self.now) >= _UNASSIGNED_SECONDS else _ADVICE
-            return self.says(kind, level, f"{message}, and no member has it", "assign the partitions anew", rebalance)
+            return self.says(kind, level, f"{cause}, and no member has it", "assign the partitions anew", rebalance)
         if owner.is_silent:
-            remedy = "start this member, or wait until its session.timeout.ms has passed"
-            return self.says(kind, _ADVICE, f"{message} at {owner}, which sends no heartbeats", remedy)
-        remedy = "look for a pause() or a stuck thread in this member, then restart it"
-        remedy += "" if rebalance is None else " or make it join anew"
-        return self.says(kind, _WARNING, f"{message} at {owner}", remedy, rebalance)
+            step = "start this member, or wait until its session.timeout.ms has passed"
+            return self.says(kind, _ADVICE, f"{cause} at {owner}, which sends no heartbeats", step)
+        step = "look for a pause() or a stuck thread in this member, then restart it"
+        step += "" if rebalance is None else " or make it join anew"
+        return self.says(kind, _WARNING, f"{cause} at {owner}", step, rebalance)
 
     # Groups that read
 
@@ -290,8 +297,8 @@ class TopicCase:
     def _by_rates(self, rates: ReadingRates) -> Verdict:
         if self._is_catching_up():
             seconds = self._records / (rates.total_read - rates.total_arrived)
-            message = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
-            return replace(self.says(VerdictKind.CATCHING_UP, _OK, message), done_in_seconds=seconds)
+            cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
+            return replace(self.says(VerdictKind.CATCHING_UP, _OK, cause), done_in_seconds=seconds)
         hottest = max(self.behind, key=lambda part: rates.arrived.get(part.lag.partition, 0.0))
         arrived, count = rates.arrived.get(hottest.lag.partition, 0.0), len(self.partitions)
         stands_out = arrived > 0 and arrived * (count - 1) >= 2 * (rates.total_arrived - arrived)
@@ -299,8 +306,8 @@ class TopicCase:
             self.wanted_keys.append((self.topic, hottest.lag.partition))
         since = self._progress.growing_since
         if since is None:
-            message = f"is behind in {self.topic}, at a steady distance that fits no known cause: {self._backlog()}"
-            return self.says(VerdictKind.UNKNOWN, _OK, message)
+            cause = f"is behind in {self.topic}, at a steady distance that fits no known cause: {self._backlog()}"
+            return self.says(VerdictKind.UNKNOWN, _OK, cause)
         evidence = (
             f"falls behind in {self.topic}: it reads {_rate_text(rates.total_read)} of "
             f"{_rate_text(rates.total_arrived)} records per second, and {self._backlog()}"
@@ -314,36 +321,36 @@ class TopicCase:
                 return replace(hot, level=_WARNING) if is_certain else hot
         return self._too_slow(level, evidence)
 
-    def _hot(self, part: PartitionProgress, share: float, level: VerdictLevel, evidence: str) -> Verdict | None:
+    def _hot(self, part: PartitionProgress, share: float, level: Level, evidence: str) -> Verdict | None:
         keys = None if part.lag.unread is None else part.lag.unread.keys
         if keys is not None and keys.key is not None and keys.share >= _HOT_KEY_SHARE:
-            message = f"{evidence}. {keys.share * share:.0%} of the records have one key, in {self._name(part)}"
-            remedy = "split this key in the producers, or handle its records faster. "
-            remedy += "More consumers or partitions will not help"
-            return replace(self.says(VerdictKind.HOT_KEY, level, message, remedy), key=keys.key)
+            cause = f"{evidence}. {keys.share * share:.0%} of the records have one key, in {self._name(part)}"
+            step = "split this key in the producers, or handle its records faster. "
+            step += "More consumers or partitions will not help"
+            return replace(self.says(VerdictKind.HOT_KEY, level, cause, step), key=keys.key)
         if len(self.partitions) == 1:
             return None
-        message = f"{evidence}. {self._name(part)} gets {share:.0%} of the records"
-        remedy = "spread the records evenly in the producers, because only one consumer can read a partition"
-        return self.says(VerdictKind.HOT_PARTITION, level, message, remedy)
+        cause = f"{evidence}. {self._name(part)} gets {share:.0%} of the records"
+        step = "spread the records evenly in the producers, because only one consumer can read a partition"
+        return self.says(VerdictKind.HOT_PARTITION, level, cause, step)
 
-    def _too_slow(self, level: VerdictLevel, evidence: str) -> Verdict:
+    def _too_slow(self, level: Level, evidence: str) -> Verdict:
         owners, count = self._owners(), len(self.partitions)
         busy = {owner.id: owner for part in self.behind if (owner := owners.get(part.lag.partition))}
         if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
             slow = next(iter(busy.values()))
             others = f" and {len(busy) - 1} more" if len(busy) > 1 else ""
-            message = f"{evidence}. The lag is at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} "
-            message += "partitions, while the other members keep up"
-            remedy = "look at the machine of this member, and give all members the same number of partitions"
-            return self.says(VerdictKind.SLOW_MEMBER, level, message, remedy, self.command("describe", "--members"))
+            cause = f"{evidence}. The lag is at {slow}{others}, with {len(slow.assigned[self.topic])} of {count} "
+            cause += "partitions, while the other members keep up"
+            step = "look at the machine of this member, and give all members the same number of partitions"
+            return self.says(VerdictKind.SLOW_MEMBER, level, cause, step, self.command("describe", "--members"))
         if self.members and self.facts.is_share:
             return self.says(VerdictKind.TOO_FEW_CONSUMERS, level, evidence, "add consumers")
         if self.members and len(self.members) < min(count, len(self.behind)):
-            message = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
-            return self.says(VerdictKind.TOO_FEW_CONSUMERS, level, message, f"add consumers, up to {count}")
-        remedy = "handle records faster, or give the topic more partitions, each with a consumer of its own"
-        return self.says(VerdictKind.TOO_SLOW, level, evidence, remedy)
+            cause = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
+            return self.says(VerdictKind.TOO_FEW_CONSUMERS, level, cause, f"add consumers, up to {count}")
+        step = "handle records faster, or give the topic more partitions, each with a consumer of its own"
+        return self.says(VerdictKind.TOO_SLOW, level, evidence, step)
 
     def idle_seconds(self) -> float:
         """Returns the time since the latest commit, or since the first look for a share group, which has none."""

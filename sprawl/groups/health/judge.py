@@ -6,14 +6,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
+from sprawl.contract.verdicts import MarkerRange, Verdict
 from sprawl.groups.health.causes import TopicCase
 from sprawl.groups.health.facts import GroupFacts, PartitionLag
-from sprawl.groups.health.losses import LossCase, LossMemory
+from sprawl.groups.health.losses import LossCase, LossMemory, UnreadLoss
 from sprawl.groups.health.member_stays import MemberStays
 from sprawl.groups.health.progress import TopicProgress
-from sprawl.groups.health.verdict import MarkerRange, UnreadLoss, Verdict
 
 
 @dataclass(slots=True)
@@ -41,8 +43,9 @@ class GroupJudge:
             progress.note(lags, facts.now)
             case = TopicCase(self._group, name, facts, progress, self._stays)
             loss_case = LossCase(case, reported)
-            verdict, markers = loss_case.verdict(case.verdict()), tuple(_markers(lags))
-            judgement.verdicts.append(replace(verdict, markers=markers) if markers else verdict)
+            verdict = loss_case.verdict(case.verdict())
+            cause = f"group {self._group} {verdict.cause}"
+            judgement.verdicts.append(replace(verdict, cause=cause, markers=tuple(_markers(lags))))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
         return judgement

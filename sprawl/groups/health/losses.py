@@ -2,25 +2,45 @@
 
 from __future__ import annotations
 
+import dataclasses
 import shlex
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from typing import Final
 
+from msgspec.structs import replace
+
 from sprawl.config.topics import WAIT_GROUPS
+from sprawl.contract.diagnosis import Level
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.causes import TopicCase
 from sprawl.groups.health.countdown import Countdown, countdown
 from sprawl.groups.health.facts import BEHIND_SECONDS
 from sprawl.groups.health.progress import STILL_SECONDS, PartitionProgress
-from sprawl.groups.health.verdict import UnreadLoss, Verdict, VerdictKind, VerdictLevel
 from sprawl.runtime.durations import duration_text
 
-_WARNING, _OK = VerdictLevel.WARNING, VerdictLevel.OK
+_WARNING, _OK = Level.WARNING, Level.OK
 _DAY: Final = 86_400.0
 _ABANDONED_SECONDS: Final = 14 * _DAY
 _SKIPPED_SECONDS: Final = 1800.0
 """Time for which skipped records are the verdict."""
 _REPORT_SECONDS: Final = 600.0
 """Least time between two reports of deleted records, because retention deletes more with each segment."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadLoss:
+    """Offsets of one partition that a group has passed over, or can no longer read."""
+
+    group: str
+    topic: str
+    partition: int
+    first: int
+    last: int
+    was_skipped: bool
+    """True if a consumer has gone on behind them."""
+
+    def __str__(self) -> str:
+        return f"offsets {self.first:,} to {self.last:,} of {self.topic}-{self.partition}"
 
 
 @dataclass(slots=True)
@@ -44,27 +64,25 @@ class LossCase:
         """Losses that were not reported before."""
         self._now = case.now
 
-    def verdict(self, cause: Verdict) -> Verdict:
+    def verdict(self, behind: Verdict) -> Verdict:
         case = self._case
         self._note_skips()
         deleted = [part for part in case.partitions if part.deleted]
         if (deleted or case.behind) and self._is_abandoned(deleted):
-            message = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
-            return case.says(
-                VerdictKind.IDLE, _OK, message, "delete the group if it is not used", case.command("delete")
-            )
-        loss = self._lost(deleted) or self._skipped() or self._foreseen(cause)
+            cause = f"has not read {case.topic} for {duration_text(case.idle_seconds())}, and seems abandoned"
+            return case.says(VerdictKind.IDLE, _OK, cause, "delete the group if it is not used", case.command("delete"))
+        loss = self._lost(deleted) or self._skipped() or self._foreseen(behind)
         if loss is None:
-            return cause
-        if loss.kind is cause.kind or cause.remedy is None or cause.level is _OK:
+            return behind
+        if loss.kind is behind.kind or behind.step is None or behind.level is _OK:
             return loss
         return replace(
-            cause,
+            behind,
             kind=loss.kind,
             level=_WARNING,
-            message=f"{loss.message}. It {cause.message.removeprefix(f'group {case.group} ')}",
-            remedy=f"{loss.remedy}. Also {cause.remedy}" if cause.command else f"{cause.remedy}. Also {loss.remedy}",
-            command=cause.command or loss.command,
+            cause=f"{loss.cause}. It {behind.cause}",
+            step=f"{loss.step}. Also {behind.step}" if behind.command else f"{behind.step}. Also {loss.step}",
+            command=behind.command or loss.command,
             loses_in_seconds=loss.loses_in_seconds,
         )
 
@@ -104,9 +122,9 @@ class LossCase:
             return None
         at, skip, count = memory.skipped
         more = f", and {count:,} offsets in all" if count > skip.last + 1 - skip.first else ""
-        message = f"skipped {skip} {duration_text(self._now - at)} ago{more}: its next record was deleted, "
-        message += "so auto.offset.reset chose its place"
-        return case.says(VerdictKind.SKIPPED, _WARNING, message, "keep records longer, or handle them faster")
+        cause = f"skipped {skip} {duration_text(self._now - at)} ago{more}: its next record was deleted, "
+        cause += "so auto.offset.reset chose its place"
+        return case.says(VerdictKind.SKIPPED, _WARNING, cause, "keep records longer, or handle them faster")
 
     def _lost(self, deleted: list[PartitionProgress]) -> Verdict | None:
         """A consumer that moves may have fetched the deleted records before."""
@@ -124,12 +142,12 @@ class LossCase:
             memory.reported_starts |= {loss.partition: loss.last + 1 for loss in new}
             self.losses += new
         others = f" and records of {len(lost) - 1} more partitions" if len(lost) > 1 else ""
-        message = f"has lost {lost[0]}{others}: they were deleted before it read them"
+        cause = f"has lost {lost[0]}{others}: they were deleted before it read them"
         if case.members:
-            return case.says(VerdictKind.LOST, _WARNING, message, "keep records longer")
+            return case.says(VerdictKind.LOST, _WARNING, cause, "keep records longer")
         remedy = "delete the group if it is not used. Otherwise start its consumers at the oldest record"
         return case.says(
-            VerdictKind.LOST, _WARNING, message, remedy, case.command("seek", "--topic", case.topic, "--to-earliest")
+            VerdictKind.LOST, _WARNING, cause, remedy, case.command("seek", "--topic", case.topic, "--to-earliest")
         )
 
     def _may_have_fetched(self, part: PartitionProgress) -> bool:
@@ -138,7 +156,7 @@ class LossCase:
             return self._now - part.moved_at < STILL_SECONDS
         return case.facts.chooses_partitions and case.idle_seconds() < BEHIND_SECONDS
 
-    def _foreseen(self, cause: Verdict) -> Verdict | None:
+    def _foreseen(self, behind: Verdict) -> Verdict | None:
         """Returns a warning if the first loss is near. If it is far, returns the cause with the time."""
         case = self._case
         ends = [(end, part) for part in case.behind if (end := self._countdown(part)) is not None]
@@ -149,14 +167,14 @@ class LossCase:
         when = f"in about {duration_text(end.seconds)}" if end.seconds >= 1 else "any moment"
         horizon = min(end.span / 4, _DAY) if end.span > 3600 else end.span / 2
         if end.seconds > horizon:
-            is_worth_saying = cause.kind is VerdictKind.IDLE or end.seconds < 2 * _DAY
+            is_worth_saying = behind.kind is VerdictKind.IDLE or end.seconds < 2 * _DAY
             outlook = f". At this pace, {end.setting} deletes unread {place} {when}" if is_worth_saying else ""
-            return replace(cause, message=cause.message + outlook, loses_in_seconds=end.seconds)
-        message = f"loses {place} {when}, when {end.setting} deletes them"
+            return replace(behind, cause=behind.cause + outlook, loses_in_seconds=end.seconds)
+        cause = f"loses {place} {when}, when {end.setting} deletes them"
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
         command = self._wait_command(part)
         remedy = f"{step}, or raise {end.setting}" + (", or let retention wait for the group" if command else "")
-        verdict = case.says(VerdictKind.ABOUT_TO_LOSE, _WARNING, message, remedy, command)
+        verdict = case.says(VerdictKind.ABOUT_TO_LOSE, _WARNING, cause, remedy, command)
         return replace(verdict, loses_in_seconds=end.seconds)
 
     def _wait_command(self, part: PartitionProgress) -> str | None:
@@ -186,4 +204,8 @@ class LossCase:
         if read >= arrived:
             return None
         in_segment = lag.unread.retention.segment_end - (lag.end - lag.records)
-        return end if in_segment > read * end.seconds else replace(end, seconds=end.seconds / (1 - read / arrived))
+        return (
+            end
+            if in_segment > read * end.seconds
+            else dataclasses.replace(end, seconds=end.seconds / (1 - read / arrived))
+        )

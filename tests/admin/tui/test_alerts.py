@@ -10,21 +10,15 @@ import pytest
 from sprawl.admin.tui.listing import Tone
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.alerts import AlertsView
+from sprawl.contract.alerts import Alert
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl_protocol.messages import DescribeClusterBroker, DescribeClusterResponse
+from tests.alerts.staged import alert_of
 
-ALERT = {
-    "node": 2,
-    "name": "SprawlDiskFull",
-    "severity": "critical",
-    "subject": "node",
-    "for_seconds": 120.0,
-    "text": "full",
-    "silenced_until": None,
-}
+ALERT = alert_of("SprawlDiskFull")
 
 
-def access(alerts: list[dict[str, Any]] | None, *, silent: tuple[int, ...] = (), fenced=()) -> ClusterAccess:
+def access(alerts: list[Alert] | None, *, silent: tuple[int, ...] = (), fenced=()) -> ClusterAccess:
     async def firing() -> Any:
         return alerts
 
@@ -49,7 +43,7 @@ async def test_a_broker_whose_alerts_are_missing_is_named() -> None:
 
 async def test_an_alert_can_be_silenced() -> None:
     view = AlertsView()
-    found = await view.look(access([ALERT, {**ALERT, "silenced_until": 1}]))
+    found = await view.look(access([ALERT, alert_of(ALERT.kind, silenced_until=1)]))
     assert [row.tone for row in found.rows] == [Tone.BAD, Tone.FAINT]
     (silence,) = view.changes()
     plan = await silence.plan(access([]), found.rows[0], "60")

@@ -9,6 +9,10 @@ from itertools import count
 
 from msgspec import structs
 
+from sprawl.contract.diagnosis import (
+    Level,
+)
+from sprawl.contract.verdicts import Verdict
 from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.groups.health.facts import (
@@ -24,7 +28,7 @@ from sprawl.groups.health.facts import (
     UnreadFacts,
 )
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.groups.health.verdict import UnreadLoss, Verdict, VerdictLevel
+from sprawl.groups.health.losses import UnreadLoss
 
 STEP = 10
 MINUTE, HOUR, DAY = 60, 3600, 86_400
@@ -110,7 +114,7 @@ class Application:
             self._wanted_keys = judgement.wanted_keys
             self.losses += judgement.losses
             (self.verdict,) = judgement.verdicts
-            if self.verdict.level is VerdictLevel.WARNING:
+            if self.verdict.level is Level.WARNING:
                 self.warnings.append((self.now, self.verdict))
         return self.verdict
 

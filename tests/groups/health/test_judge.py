@@ -8,6 +8,12 @@ from random import Random
 
 import pytest
 
+from sprawl.alerts.catalog import RULES
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Level,
+)
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.facts import (
     GroupFacts,
     KeySample,
@@ -20,8 +26,8 @@ from sprawl.groups.health.facts import (
     PartitionLag,
 )
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.groups.health.verdict import ALERTS, Verdict, VerdictKind, VerdictLevel
 from sprawl.partitions.reader_notes import ReaderReset
+from tests.alerts.staged import holding, verdict_of
 from tests.groups.health.application import DAY, HOUR, MINUTE, Application
 
 
@@ -41,8 +47,9 @@ def only_warning(app: Application, kind: VerdictKind, since: float = 0.0) -> Ver
     assert {verdict.kind for _, verdict in app.warnings} == {kind}
     assert app.warnings[0][0] - since <= 5 * MINUTE
     assert app.verdict == app.warnings[-1][1]
-    assert kind in ALERTS
-    assert ("add consumers" in app.verdict.remedy) is (kind is VerdictKind.TOO_FEW_CONSUMERS)
+    of_groups = [name for name, rule in RULES.items() if rule.kind.check is DoctorCheck.LAG]
+    assert sum(len(holding(name, {"health.warnings()": [verdict_of(kind)]})) for name in of_groups) == 1
+    assert ("add consumers" in app.verdict.step) is (kind is VerdictKind.TOO_FEW_CONSUMERS)
     return app.verdict
 
 
@@ -62,7 +69,7 @@ def test_a_consumer_that_crashes_at_one_record_is_shown_this_record(killed: bool
         if moves and start == 1:
             app.change_coordinator()
     verdict = only_warning(app, VerdictKind.CRASH_LOOP)
-    assert f"has started {18 if moves else 19} times at offset 200 of orders-0" in verdict.message
+    assert f"has started {18 if moves else 19} times at offset 200 of orders-0" in verdict.cause
     assert verdict.command == "sprawl-admin topic consume orders --partition 0 --from 200 --count 1"
     app.logs[0].readable = float("inf")
     app.join()
@@ -90,8 +97,8 @@ def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, move
     app.run(3 * MINUTE)
     verdict = only_warning(app, VerdictKind.STALLED_PARTITION)
     owner = 1 if members == 1 else 5
-    assert "orders-4" in verdict.message
-    assert f"offset 20 has waited for 5 minutes at member m{owner} (client app on 10.0.0.{owner})" in verdict.message
+    assert "orders-4" in verdict.cause
+    assert f"offset 20 has waited for 5 minutes at member m{owner} (client app on 10.0.0.{owner})" in verdict.cause
     assert verdict.command == f"sprawl-admin group rebalance billing --member m{owner}"
 
 
@@ -104,8 +111,8 @@ def test_members_that_exceed_their_poll_interval_are_no_crash_loop(limit: int, r
         app.leave(member, reason)
         app.run(10)
     verdict = only_warning(app, VerdictKind.SLOW_POLL)
-    assert "rebalances in" in verdict.message
-    assert "lower max.poll.records" in verdict.remedy
+    assert "rebalances in" in verdict.cause
+    assert "lower max.poll.records" in verdict.step
 
 
 @pytest.mark.parametrize(("share", "kind"), [(0.95, VerdictKind.HOT_KEY), (0.02, VerdictKind.HOT_PARTITION)])
@@ -115,8 +122,8 @@ def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float,
     app.run(6 * MINUTE)
     verdict = only_warning(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
     if kind is VerdictKind.HOT_KEY:
-        assert "81% of the records have one key" in verdict.message
-        assert (verdict.key, "tenant-7" in verdict.message) == ("tenant-7", False)
+        assert "81% of the records have one key" in verdict.cause
+        assert (verdict.key, "tenant-7" in verdict.cause) == ("tenant-7", False)
 
 
 def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
@@ -129,7 +136,7 @@ def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
         log.told = {"stable": log.committed, "open_producer": 7, "transaction": transaction}
         app.run(10)
     verdict = only_warning(app, VerdictKind.OPEN_TRANSACTION, MINUTE)
-    assert "of client loader on 10.0.0.9 has been open for 5 minutes, and times out in 10 minutes" in verdict.message
+    assert "of client loader on 10.0.0.9 has been open for 5 minutes, and times out in 10 minutes" in verdict.cause
     assert (verdict.transactional_id, verdict.command) == ("etl", "sprawl-admin txn describe etl")
 
 
@@ -153,7 +160,7 @@ def test_one_slow_member_is_named() -> None:
     app = running(*[10] * 6, members=3)
     app.members[1].speed = 10
     app.run(10 * MINUTE)
-    assert "The lag is at member m2" in only_warning(app, VerdictKind.SLOW_MEMBER, since=MINUTE).message
+    assert "The lag is at member m2" in only_warning(app, VerdictKind.SLOW_MEMBER, since=MINUTE).cause
 
 
 def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_afterwards() -> None:
@@ -164,12 +171,12 @@ def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_after
     assert (idle.kind, idle.loses_in_seconds) == (VerdictKind.IDLE, 11 * HOUR - app.now)
     soon = app.run(8 * HOUR - 10 * MINUTE)
     assert soon.kind is VerdictKind.ABOUT_TO_LOSE
-    assert "loses records of orders-0 in about 2 hours" in soon.message
+    assert "loses records of orders-0 in about 2 hours" in soon.cause
     assert soon.command == "sprawl-admin config alter topic orders --set sprawl.retention.wait.groups=billing"
     assert not app.losses
     assert app.run(2 * HOUR).kind is VerdictKind.LOST
     assert [str(loss) for loss in app.losses] == ["offsets 600 to 3,599 of orders-0"]
-    assert app.run(DAY + HOUR).level is VerdictLevel.OK, "the group is abandoned by now"
+    assert app.run(DAY + HOUR).level is Level.OK, "the group is abandoned by now"
 
 
 def test_a_slow_consumer_is_told_when_retention_overtakes_it() -> None:
@@ -197,7 +204,7 @@ def test_a_jump_to_the_end_is_reported_once(client: str, is_own: bool) -> None:
 def test_a_group_is_not_well_while_a_leader_does_not_answer() -> None:
     app = running(1)
     app.unanswered = 2
-    assert app.run(MINUTE).level is VerdictLevel.UNKNOWN
+    assert app.run(MINUTE).level is Level.UNKNOWN
 
 
 # Healthy applications
@@ -240,7 +247,7 @@ def test_a_job_that_has_just_begun_is_not_paused() -> None:
     app = Application(5)
     app.run(HOUR)
     app.join(speed=0)
-    assert app.run(30).level is VerdictLevel.OK
+    assert app.run(30).level is Level.OK
 
 
 def test_a_paused_consumer_is_only_advice() -> None:
@@ -249,7 +256,7 @@ def test_a_paused_consumer_is_only_advice() -> None:
     for member in app.members:
         member.speed = 0
     verdict = app.run(3 * HOUR)
-    assert (verdict.kind, verdict.level) == (VerdictKind.PAUSED, VerdictLevel.ADVICE)
+    assert (verdict.kind, verdict.level) == (VerdictKind.PAUSED, Level.ADVICE)
     for member in app.members:
         member.speed = 100
     assert app.run(2 * HOUR).kind is VerdictKind.WELL
@@ -302,7 +309,7 @@ def test_a_static_member_that_restarts_is_only_advice() -> None:
     app.run(10 * MINUTE)
     app.members[1].speed = 0
     app.members[1].facts = replace(app.members[1].facts, is_silent=True)
-    assert "sends no heartbeats" in app.run(4 * MINUTE).message
+    assert "sends no heartbeats" in app.run(4 * MINUTE).cause
     assert not app.warnings
 
 
@@ -314,11 +321,11 @@ def test_a_group_that_was_abandoned_long_ago_raises_nothing(days: int, retention
     app.change_coordinator()
     app.warnings.clear()
     app.losses.clear()
-    assert "seems abandoned" in app.run(HOUR).message
+    assert "seems abandoned" in app.run(HOUR).cause
     assert (app.warnings, app.losses) == ([], [])
 
 
-@pytest.mark.parametrize(("killed", "level"), [(True, VerdictLevel.WARNING), (False, VerdictLevel.ADVICE)])
+@pytest.mark.parametrize(("killed", "level"), [(True, Level.WARNING), (False, Level.ADVICE)])
 def test_a_group_that_restarts_before_its_first_commit_is_named(killed, level):
     judge, verdicts = GroupJudge("billing"), []
     lags = {"orders": [PartitionLag("billing", "orders", 0, None, 10, None, 0, 10)]}

@@ -12,8 +12,8 @@ import pytest
 
 from sprawl.client.topic_client import LATEST
 from sprawl.collectors.watch import Watch
-from sprawl.groups.health.verdict import Verdict, VerdictKind
-from sprawl.reporting.alerts import Alert
+from sprawl.contract.alerts import Alert
+from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
 from sprawl_protocol.errors import ErrorCode
@@ -39,7 +39,7 @@ TOPICS = {
     "sales": (1, {}),
     "clicks": (2, {}),
     "postings": (1, {}),
-    "photos": (1, {"max.message.bytes": "100"}),
+    "photos": (1, {"max.cause.bytes": "100"}),
 }
 STEP = 5
 CAUSES = {
@@ -273,7 +273,7 @@ def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
         assert coordinator != former
         assert not watches[former].health.verdicts
         verdicts = {verdict.group: verdict for verdict in watches[coordinator].health.verdicts}
-        alerts = {alert.subject: alert for watch in watches.values() for alert in watch.alerts.firing}
+        alerts = {state.alert.subject: state.alert for watch in watches.values() for state in watch.alerts.firing}
         events = await cluster.members[1].machine.run(services.metadata.events.past(200))
         cluster.stop()
         return Outcome(verdicts, alerts, events, stage.jump)
@@ -288,9 +288,9 @@ def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> N
     assert {group: verdict.kind for group, verdict in verdicts.items()} == CAUSES
     assert (verdicts["scoring"].key, verdicts["ledger"].transactional_id) == ("tenant-7", "etl")
     assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy"}
-    (refused,) = (alert for alert in alerts.values() if alert.name == "SprawlProducerRefused")
+    (refused,) = (alert for alert in alerts.values() if alert.kind == "SprawlProducerRefused")
     assert refused.text.startswith("photos has refused")
-    assert "max.message.bytes" in refused.text
+    assert "max.cause.bytes" in refused.text
     assert "tenant-7" not in alerts["scoring/clicks"].text
     losses = {(event["kind"], event["subject"]): event["offsets"][0] for event in events if "offsets" in event}
     skipped = losses["records-skipped", "group indexer"]

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Sequence
+from typing import Final
 
+from sprawl.admin.session import Session
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
 from sprawl.admin.tui.views.listed import ListedView
+from sprawl.contract.alerts import Alert
+from sprawl.contract.diagnosis import Level
 from sprawl.operations.alerts import alert_history, list_alerts, silence_alert, unknown_alerts
 
 ALERTS: Final = "/v1/alerts"
@@ -44,14 +47,17 @@ class PastAlertsView(ListedView):
     follows = True
     empty = "no alerts yet"
     columns = header("TIME", "STATE", "SEVERITY", "NAME", "SUBJECT", "NODE", "TEXT")
-    rows = staticmethod(lambda session: alert_history(session, _LAST))
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        history = await alert_history(session, _LAST)
+        return [(row.time, row.state, row.severity, row.name, row.subject, row.node, row.text) for row in history]
 
 
-def _row(each: dict[str, Any]) -> Row:
-    silenced = each["silenced_until"]
-    tone = Tone.FAINT if silenced else Tone.BAD if each["severity"] == "critical" else Tone.WARNING
-    known = (each["severity"], each["name"], each["subject"], str(each["node"]), lasted(each["for_seconds"] * 1000))
-    return Row(f"{each['name']} {each['subject']}", (*known, silenced and local(silenced), each["text"]), tone)
+def _row(alert: Alert) -> Row:
+    silenced = alert.silenced_until
+    tone = Tone.FAINT if silenced else Tone.BAD if alert.level is Level.CRITICAL else Tone.WARNING
+    known = (alert.level, alert.kind, alert.subject, str(alert.node), lasted(int(alert.for_seconds * 1000)))
+    return Row(f"{alert.kind} {alert.subject}", (*known, silenced and local(silenced), alert.text), tone)
 
 
 async def _silence(access: ClusterAccess, row: Row, answer: str) -> Plan:

@@ -17,6 +17,7 @@ from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.admin.tui.views.messages import place_of
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.contract.verdicts import Verdict
 from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary
@@ -160,14 +161,14 @@ class GroupOffsetsView(View):
         return await seek_plan(access, self._group, answer, share=bool(self._share), only=only)
 
 
-def _verdict_notes(verdicts: Sequence[Mapping[str, Any]]) -> Iterator[Note]:
+def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
     """Shows the gravest verdicts, because the partitions need the room."""
     tones = {"warning": Tone.BAD, "unknown": Tone.WARNING, "advice": Tone.WARNING, "ok": Tone.PLAIN}
-    gravest = sorted(verdicts, key=lambda verdict: list(tones).index(verdict["level"]))
+    gravest = sorted(verdicts, key=lambda verdict: list(tones).index(verdict.level))
     for verdict in gravest[:_VERDICTS_SHOWN]:
-        yield Note(verdict["kind"], verdict["message"], tones[verdict["level"]])
-        if verdict["remedy"]:
-            yield Note("next", ": ".join(filter(None, (verdict["remedy"], verdict["command"]))))
+        yield Note(verdict.kind, verdict.cause, tones[verdict.level])
+        if step := verdict.step_with_command:
+            yield Note("next", step)
     if len(gravest) > _VERDICTS_SHOWN:
         yield Note("verdicts", f"{len(gravest) - _VERDICTS_SHOWN} more, none of them graver")
 

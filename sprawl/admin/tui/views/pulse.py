@@ -12,7 +12,10 @@ from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.survey import KEPT, spark
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Plot, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
-from sprawl.operations.doctor import Level, diagnose
+from sprawl.contract.alerts import Alert
+from sprawl.contract.diagnosis import Finding, Level
+from sprawl.operations.doctor.checks import diagnose
+from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import events
 from sprawl.operations.layout import Placed, leaders
@@ -71,13 +74,13 @@ def _health(placed: Sequence[Placed], controller: int, brokers: int) -> Note:
 
 async def _alerts(access: ClusterAccess) -> Note:
     try:
-        firing = await access.get("/v1/alerts?of=cluster")
+        firing = await access.get("/v1/alerts?of=cluster", answer=list[Alert])
     except ClusterRefusedError as problem:
         return Note("alerts", str(problem), Tone.FAINT)
     if not firing:
         return Note("alerts", "none", Tone.GOOD)
-    critical = any(each["severity"] == "critical" for each in firing)
-    return Note("alerts", "; ".join(str(each["text"]) for each in firing), Tone.BAD if critical else Tone.WARNING)
+    critical = any(alert.level is Level.CRITICAL for alert in firing)
+    return Note("alerts", "; ".join(alert.text for alert in firing), Tone.BAD if critical else Tone.WARNING)
 
 
 _TONES: Final = {
@@ -96,14 +99,20 @@ class DoctorView(View):
     columns = header("LEVEL", "CHECK", "SUBJECT", "FINDING", "(REMEDY)")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
+        findings = diagnose(await access.survey.facts.get(access.session))
         rows = []
-        for each in diagnose(await access.survey.facts.get(access.session)):
-            cells = each.level, each.check, each.subject, each.message, each.remedy or ""
-            rows.append(Row(f"{each.check} {each.subject} {each.message}", cells, _TONES[each.level]))
+        for incident in incidents_of(findings):
+            rows += [_finding_row(incident), *(_finding_row(finding, "└ ") for finding in incident.explained)]
+        rows += [_finding_row(finding) for finding in findings if finding.level is Level.OK]
         return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:
         return OneRowView("finding", self.columns, row, self.command)
+
+
+def _finding_row(finding: Finding, indent: str = "") -> Row:
+    cells = finding.level, indent + finding.check, finding.subject, finding.cause, finding.remedy or ""
+    return Row(f"{finding.check} {finding.subject} {finding.cause}", cells, _TONES[finding.level])
 
 
 class QuorumView(View):
@@ -145,10 +154,10 @@ class EventsView(View):
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = [
             Row(
-                f"{each['node']} {each['id']}",
-                (each["time"][5:19].replace("T", " "), each["kind"], each["subject"], each["reason"]),
+                f"{event.node} {event.id}",
+                (event.time[5:19].replace("T", " "), event.kind, event.subject, event.reason),
             )
-            async for each in events(access.session, last=_LAST, follow=False, kinds=())
+            async for event in events(access.session, last=_LAST, follow=False, kinds=())
         ]
         return ViewContent(tuple(rows[-_LAST:]))
 

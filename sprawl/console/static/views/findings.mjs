@@ -10,26 +10,26 @@ import { manualAt } from "./manual.mjs";
 export const TONES = { critical: "bad", warning: "warn", unknown: "warn", advice: "quiet", ok: "good" };
 const SLOW = ["damage", "disk"]; // checks that the quick ones leave out; they have the verdicts on groups
 const URGENT = ["critical", "warning"];
+const FAULTS = { "broker-down": "is down", "broker-silent": "does not answer" };
 
 const VIEWS = { brokers: "#/brokers", machines: "#/brokers", offline: "#/unhealthy", "under-replicated": "#/unhealthy" };
 
 /** Returns the view where the subject can be seen or changed; null if there is none. */
-function placeOf({ check, subject }) {
-  const several = /^.+, | and \d+ more$/.test(subject);
-  if (check === "settings" && !several) return path`#/topics/${subject}/settings`;
-  return check === "lag" ? path`#/groups/${subject}` : (VIEWS[check] ?? null);
+function placeOf({ check, subjects = [] }) {
+  const only = subjects.length === 1 ? subjects[0] : {};
+  if (only.type === "topic" && check === "settings") return path`#/topics/${only.name}/settings`;
+  return only.type === "group" ? path`#/groups/${only.name}` : (VIEWS[check] ?? null);
 }
 
-/** Shows a remedy, and its command with a button to copy it. A remedy that ends with the command shows it once. */
-export function NextStep({ remedy, command }) {
-  const advice = command && remedy.endsWith(command) ? remedy.slice(0, -command.length) : `${remedy} `;
+/** Shows the next step, and its command with a button to copy it. */
+export function NextStep({ step, command }) {
+  const advice = step && command ? `${step}: ` : (step ?? "");
   return html`<p><b>Next:</b> <${Sentence} text=${advice} />${command && html`<code class="command">${visible(command)}</code><${Copy} text=${command} />`}</p>`;
 }
 
 function Incident({ incident, links }) {
   const [level, place, manual] = [incident.level, placeOf(incident), links && manualAt(incident.docs)];
-  const fault = /^does not answer/.test(incident.message) ? "does not answer" : "is down";
-  const title = incident.check === "brokers" ? `Broker ${incident.subject} ${fault}` : visible(incident.title);
+  const title = incident.kind in FAULTS ? `Broker ${incident.subject} ${FAULTS[incident.kind]}` : visible(incident.title);
   return html`<li class="finding ${TONES[level]}">
     <${Badge} tone=${TONES[level]}>${level}<//>
     <div>
@@ -37,7 +37,7 @@ function Incident({ incident, links }) {
       ${incident.since && html` <span class="muted" title=${time(incident.since)}>since ${time(incident.since)}, ${ago(incident.since)}</span>`}
       <p><${Sentence} text=${incident.message} /></p>
       ${incident.effects.length > 0 && html`<ul class="effects">${incident.effects.map((each) => html`<li>${visible(each)}</li>`)}</ul>`}
-      ${incident.remedy && html`<${NextStep} remedy=${incident.remedy} command=${incident.command} />`}
+      ${incident.remedy && html`<${NextStep} step=${"step" in incident ? incident.step : incident.remedy} command=${incident.command} />`}
       ${manual && html`<p><a href=${manual}>Explanation and steps</a></p>`}
     </div>
   </li>`;
@@ -47,9 +47,16 @@ function Incident({ incident, links }) {
 export function useIncidents() {
   const quick = useLive("/v1/incidents?checks=quick", 10);
   const all = useLive(quick.data || quick.error ? "/v1/incidents" : null, 120);
-  const isSlow = (each) => SLOW.includes(each.check);
-  const both = all.data && quick.data ? [...quick.data.filter((each) => !isSlow(each)), ...all.data.filter(isSlow)] : quick.data;
-  return { ...quick, data: both };
+  return { ...quick, data: all.data && quick.data ? joined(quick.data, all.data) : quick.data };
+}
+
+/** Adds the incidents of slow checks to the newer quick ones, and leaves out the quick ones that they explain. */
+function joined(quick, all) {
+  const keyOf = (finding) => `${finding.check} ${finding.kind} ${finding.subjects?.[0]?.name}`; // older nodes have only the check
+  const known = new Set(quick.map(keyOf));
+  const slow = all.filter((incident) => SLOW.includes(incident.check) && !known.has(keyOf(incident)));
+  const explained = new Set(slow.flatMap((incident) => incident.explained ?? []).map(keyOf));
+  return [...quick.filter((incident) => !explained.has(keyOf(incident))), ...slow];
 }
 
 export const urgent = (incidents) => (incidents ?? []).filter((each) => URGENT.includes(each.level));

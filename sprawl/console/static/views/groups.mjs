@@ -39,7 +39,7 @@ function Verdicts({ id }) {
           <${Kind} verdict=${verdict} />
           <div>
             <p>${visible(verdict.message)}</p>
-            ${verdict.remedy && html`<${NextStep} remedy=${`${verdict.remedy}.`} command=${verdict.command} />`}
+            ${verdict.remedy && html`<${NextStep} step=${verdict.remedy} command=${verdict.command} />`}
           </div>
         </li>`,
       )}

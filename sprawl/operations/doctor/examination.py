@@ -11,12 +11,16 @@ from typing import Any, Final, TypeVar
 
 from sprawl.client.topic_client import Leader, fetch_of
 from sprawl.config.delays import DELIVER_TO
+from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
 from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.operations.acls import entries
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
-from sprawl.operations.doctor import CHECKS, NOT_QUICK, Facts, Finding, Level, VoterLag, diagnose, is_well, judge_stop
+from sprawl.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, is_well
+from sprawl.operations.doctor.facts import NO_CONTROLLER, Facts, VoterLag
+from sprawl.operations.doctor.machines import judge_stop
+from sprawl.operations.doctor.outages import DISKLESS
 from sprawl.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
 from sprawl.operations.features import list_features
 from sprawl.operations.group_lags import GroupLagSummary, group_lags
@@ -24,7 +28,6 @@ from sprawl.operations.groups import DEAD, EMPTY, marker_ends
 from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, secret_file, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
-from sprawl.operations.outages import DISKLESS
 from sprawl.operations.quorum import last_known_voters, quorum_state
 from sprawl.quorum.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl.security.acl import AclEntry
@@ -59,15 +62,15 @@ async def examine(
     return await _until_well(look, bad, seconds, checks)
 
 
-async def examine_stop(cluster: ClusterQueries, kind: str, name: str, seconds: float) -> list[Finding]:
+async def examine_stop(cluster: ClusterQueries, place: Subject, seconds: float) -> list[Finding]:
     """Tells whether a machine or a rack may stop now. Waits for that for at most `seconds`. Raises as `examine`."""
 
     async def look() -> list[Finding]:
         facts = await facts_of(cluster, quick=True)
-        if "machines" in facts.unknown:
-            return [finding for finding in diagnose(facts) if finding.check == "machines"]
-        brokers = members_of(kind, name, facts.racks if kind == "rack" else facts.machines)
-        return [judge_stop(facts, f"{kind} {name}", brokers)]
+        if DoctorCheck.MACHINES in facts.unknown:
+            return [finding for finding in diagnose(facts) if finding.check == DoctorCheck.MACHINES]
+        brokers = members_of(place.type, place.name, facts.racks if place.type is SubjectType.RACK else facts.machines)
+        return [judge_stop(facts, place, brokers)]
 
     return await _until_well(look, (Level.CRITICAL, Level.UNKNOWN), seconds, CHECKS)
 
@@ -99,16 +102,16 @@ async def facts_of(
     *,
     quick: bool = False,
 ) -> Facts:
-    """`placed`, `lags`, `settings`: for callers that know them already. `quick` skips the slow checks.
+    """Collects the facts. Callers may pass `placed`, `lags` and `settings`. `quick` skips the slow checks.
 
     Raises `ClusterRefusedError` if the brokers and partitions cannot be read."""
     if placed is None:
         placed = await layout(cluster)
     brokers = await list_brokers(cluster, placed)
-    unknown: dict[str, str] = {}
-    denied: set[str] = set()
+    unknown: dict[DoctorCheck, str] = {}
+    denied: set[DoctorCheck] = set()
 
-    async def told(check: str, work: Awaitable[T], otherwise: T) -> T:
+    async def attempt(check: DoctorCheck, work: Awaitable[T], otherwise: T) -> T:
         try:
             return await work
         except ClusterRefusedError as problem:
@@ -120,25 +123,27 @@ async def facts_of(
     active = tuple(each["id"] for each in brokers if each["state"] == "active")
     silent = tuple(await cluster.silent(active))
     fenced = tuple(each["id"] for each in brokers if each["state"] != "active")
-    controller, voters, skew = await told("controller", _quorum(cluster, {*silent, *fenced}), (None, (), None))
+    controller, voters, skew = await attempt(
+        DoctorCheck.CONTROLLER, _quorum(cluster, {*silent, *fenced}), (None, (), None)
+    )
     if skew is None:
-        unknown["clocks"] = "the controller does not tell its time"
-    alerts = await told("alerts", cluster.alerts(), ())
-    loads = None if quick or alerts is None else await told("load", cluster.loads(), ())
-    backup = None if quick or alerts is None else await told("backup", cluster.backup(), None)
+        unknown[DoctorCheck.CLOCKS] = "the controller does not tell its time"
+    alerts = await attempt(DoctorCheck.ALERTS, cluster.alerts(), ())
+    loads = None if quick or alerts is None else await attempt(DoctorCheck.LOAD, cluster.loads(), ())
+    backup = None if quick or alerts is None else await attempt(DoctorCheck.BACKUP, cluster.backup(), None)
     if backup is None and not quick and any(each.topic == TIER_TOPIC for each in placed):
         why = "no broker serves HTTP to this machine" if alerts is None else "no broker with HTTP tells it"
-        unknown.setdefault("backup", f"the age of the backup is unknown: {why}")
-    verdicts = None if alerts is None else await told("lag", cluster.verdicts(), None)
+        unknown.setdefault(DoctorCheck.BACKUP, f"the age of the backup is unknown: {why}")
+    verdicts = None if alerts is None else await attempt(DoctorCheck.LAG, cluster.verdicts(), None)
     if settings is None:
         topics = {each.topic for each in placed}
-        settings = await told("settings", topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS)), {})
-    machines = await told("machines", machines_of(cluster, brokers), {})
+        settings = await attempt(DoctorCheck.SETTINGS, topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS)), {})
+    machines = await attempt(DoctorCheck.MACHINES, machines_of(cluster, brokers), {})
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
-        unknown["machines"] = f"what stops with a machine is not known without {missing}"
+        unknown[DoctorCheck.MACHINES] = f"what stops with a machine is not known without {missing}"
     access, topic_acls = Settings(), list[AclEntry]()
     if delay_targets(settings) and not silent:
-        access, topic_acls = await told("settings", _topic_access(cluster), (access, topic_acls))
+        access, topic_acls = await attempt(DoctorCheck.SETTINGS, _topic_access(cluster), (access, topic_acls))
     closed_ports = await _closed_ports(cluster, brokers, {*silent, *fenced})
     found = Facts(
         access=access,
@@ -162,26 +167,28 @@ async def facts_of(
         backup=backup if backup is not None and backup["enabled"] else None,
         unknown=unknown,
         denied=denied,
-        features=[] if silent else await told("settings", list_features(cluster), []),
+        features=[] if silent else await attempt(DoctorCheck.SETTINGS, list_features(cluster), []),
         alerts=alerts or (),
         verdicts=verdicts or (),
-        skipped=(*(NOT_QUICK if quick else ()), *(("load", "alerts") if alerts is None else ())),
+        skipped=(*(NOT_QUICK if quick else ()), *((DoctorCheck.LOAD, DoctorCheck.ALERTS) if alerts is None else ())),
     )
     if silent:
         why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no answer"
-        unknown.update(dict.fromkeys(("alerts",) if quick else (*NOT_QUICK, "alerts"), why))
+        unknown.update(dict.fromkeys((DoctorCheck.ALERTS,) if quick else (*NOT_QUICK, DoctorCheck.ALERTS), why))
     if quick:
         return found
     there = [each for each in active if each not in silent]
-    disks = {broker: tuple(await told("disk", disks_of(cluster, broker), [])) for broker in there}
-    damaged = await told("damage", damaged_logs(cluster, [each for each in placed if each.leader not in silent]), [])
+    disks = {broker: tuple(await attempt(DoctorCheck.DISK, disks_of(cluster, broker), [])) for broker in there}
+    damaged = await attempt(
+        DoctorCheck.DAMAGE, damaged_logs(cluster, [each for each in placed if each.leader not in silent]), []
+    )
     if lags is None:
-        lags = [] if silent else await told("lag", group_lags(cluster, marker_ends(found.verdicts)), [])
+        lags = [] if silent else await attempt(DoctorCheck.LAG, group_lags(cluster, marker_ends(found.verdicts)), [])
     behind = list(lags)
     return replace(
         found,
         disks=disks,
-        secret_files={broker: await _secret_file(cluster, broker) for broker in there if controller == -1},
+        secret_files={broker: await _secret_file(cluster, broker) for broker in there if controller == NO_CONTROLLER},
         damaged=tuple(damaged),
         lags={each.name: each.least for each in behind},
         deserted={each.name for each in behind if each.state in (EMPTY, DEAD)},
@@ -215,14 +222,14 @@ async def _topic_access(cluster: ClusterQueries) -> tuple[Settings, list[AclEntr
 
 
 async def _start_command(cluster: ClusterQueries, broker: int) -> str:
-    """Returns an empty text on errors, because the finding about the broker needs no command."""
+    """Returns the broker's start command. It is empty on errors, because the finding needs none."""
     with suppress(ClusterRefusedError):
         return await start_command(cluster, broker)
     return ""
 
 
 async def _secret_file(cluster: ClusterQueries, broker: int) -> str:
-    """Returns an empty text on errors, because `sprawl recover-quorum` asks for the file if it needs one."""
+    """Returns the path of the broker's secret. It is empty on errors, because `sprawl recover-quorum` asks for it."""
     with suppress(ClusterRefusedError):
         return await secret_file(cluster, broker)
     return ""
@@ -240,7 +247,7 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
         known = await last_known_voters(cluster)
         if not found_none and not 0 < len(known) <= 2 * len(away.intersection(known)):
             raise
-        return -1, tuple(VoterLag(node, None) for node in known), None
+        return NO_CONTROLLER, tuple(VoterLag(node, None) for node in known), None
     after = cluster.now_ms()
     # The leader has always caught up just now: that is what its clock says.
     now = next(
@@ -255,7 +262,7 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
 
 
 async def damaged_logs(cluster: ClusterQueries, placed: Sequence[Placed]) -> list[Placed]:
-    """Raises `ClusterRefusedError` if some may not be read and none of the others is damaged."""
+    """Returns the damaged partitions. Raises `ClusterRefusedError` if it finds none, but may not read all."""
     found: list[Placed] = []
     denied = ""
     led = [each for each in placed if each.leader >= 0]

@@ -1,0 +1,61 @@
+"""Alerts about consumer groups."""
+
+from __future__ import annotations
+from collections.abc import Sequence
+from typing import Final
+from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
+from sprawl.contract.alerts import Alert
+from sprawl.contract.verdicts import VerdictKind
+from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.reporting.alerts import ActiveCondition
+from sprawl.reporting.client_harm import HarmKind
+from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
+from sprawl.reporting.slow_disk import sync_time_text
+from sprawl.runtime.durations import duration_text
+_GROWING: Final = (VerdictKind.HOT_KEY, VerdictKind.HOT_PARTITION, VerdictKind.SLOW_MEMBER, VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW)
+_STUCK: Final = (VerdictKind.OPEN_TRANSACTION, VerdictKind.SLOW_POLL, VerdictKind.CRASH_LOOP, VerdictKind.STALLED_PARTITION)
+_EXPIRING: Final = (VerdictKind.ABOUT_TO_LOSE,)
+_LOST: Final = (VerdictKind.LOST, VerdictKind.SKIPPED)
+
+def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKind:
+    """Returns an alert that fires at once, because `sprawl.groups.health` has waited for evidence."""
+    return AlertKind(
+        name,
+        Level.WARNING,
+        check=DoctorCheck.LAG,
+        expr=f'sprawl_consumergroup_warning{{verdict=~"{"|".join(kinds)}"}} > 0',
+        summary=f"group $consumergroup {state} $topic ($verdict): sprawl-admin group describe shows the next step",
+        wording="{cause}; {step}{run}",
+    )
+
+def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
+    """Yields the warnings of these kinds. Logs and webhooks get no keys, because keys are users' data."""
+    for verdict in watch.health.warnings():
+        if verdict.kind in kinds:
+            cause = verdict.cause if verdict.key is not None else verdict.full_cause
+            subject = Subject.group(verdict.group, verdict.topic)
+            yield ActiveCondition(subject, verdict.behind_seconds, cause, verdict.step, verdict.command)
+
+@_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
+def lag_growing(watch: WatchedNode) -> Conditions:
+    """A group is more than a minute behind, and its lag has grown for five minutes, or for three with a hot key.
+    [The verdict](operations.md#a-consumer-is-behind) tells whether more consumers help."""
+    return _warnings(watch, _GROWING)
+
+@_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
+def consumer_stuck(watch: WatchedNode) -> Conditions:
+    """A group crashes at one record, exceeds `max.poll.interval.ms`, no longer reads one partition, or waits for an
+    open transaction. [The verdict](operations.md#a-consumer-is-behind) names the cause."""
+    return _warnings(watch, _STUCK)
+
+@_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
+def unread_records_expiring(watch: WatchedNode) -> Conditions:
+    """Retention will soon delete records that a group has not read. Start its consumers, [let retention
+    wait](how-to/consumer-behind.md#retention-deletes-unread-records), or delete the group if it is not used."""
+    return _warnings(watch, _EXPIRING)
+
+@_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
+def unread_records_lost(watch: WatchedNode) -> Conditions:
+    """Records were deleted before a group read them, or the group jumped to the end of the log. `sprawl-admin event
+    list` has the offsets. Skipped records that still exist can be read after a `group seek`."""
+    return _warnings(watch, _LOST)

@@ -1,0 +1,153 @@
+"""`Diagnosis`, the one type of a problem, and the findings and incidents of the doctor.
+
+Alerts, findings, verdicts, and the findings of links and tiers are subclasses. Each adds its evidence, and keeps its
+released names in JSON. Code decides by `kind`, `level`, `subjects` and `caused_by`. People read `cause` and `step`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Annotated, Final
+
+from msgspec import Struct, field
+
+
+class Level(StrEnum):
+    """The gravity of a problem, the worst first."""
+
+    CRITICAL = "critical"
+    """Clients are affected, or will be by the next failure."""
+    WARNING = "warning"
+    UNKNOWN = "unknown"
+    """The check was not possible."""
+    ADVICE = "advice"
+    OK = "ok"
+
+    @property
+    def rank(self) -> int:
+        return list(Level).index(self)
+
+
+class SubjectType(StrEnum):
+    CLUSTER = "cluster"
+    NODE = "node"
+    """The node that reports the problem."""
+    BROKER = "broker"
+    DISK = "disk"
+    MACHINE = "machine"
+    RACK = "rack"
+    LISTENER = "listener"
+    TOPIC = "topic"
+    PARTITION = "partition"
+    GROUP = "group"
+    CLIENT = "client"
+    LINK = "link"
+    FEATURE = "feature"
+    OTHER = "other"
+
+    @classmethod
+    def _missing_(cls, value: object) -> SubjectType:
+        """Accepts the types of later releases."""
+        return cls.OTHER
+
+
+class Subject(Struct, frozen=True):
+    """A thing that has a problem."""
+
+    type: SubjectType
+    name: Annotated[str, "For a disk, its broker. For a partition, its topic."]
+    part: Annotated[
+        str, "The path of a disk, the number of a partition, or the topic in which a group has the problem."
+    ] = ""
+
+    @classmethod
+    def broker(cls, broker_id: int) -> Subject:
+        return cls(SubjectType.BROKER, str(broker_id))
+
+    @classmethod
+    def topic(cls, name: str) -> Subject:
+        return cls(SubjectType.TOPIC, name)
+
+    @classmethod
+    def partition(cls, topic: str, index: int) -> Subject:
+        return cls(SubjectType.PARTITION, topic, str(index))
+
+    @classmethod
+    def group(cls, name: str, topic: str = "") -> Subject:
+        return cls(SubjectType.GROUP, name, topic)
+
+
+THIS_NODE: Final = Subject(SubjectType.NODE, "node")
+WHOLE_CLUSTER: Final = Subject(SubjectType.CLUSTER, "cluster")
+
+
+class ProblemId(Struct, frozen=True):
+    """Refers to a diagnosis by its kind and the name of its first subject."""
+
+    kind: str
+    name: str
+
+
+class Diagnosis(Struct, frozen=True, kw_only=True):
+    kind: Annotated[str, "Name of the problem, for programs. Later releases may add kinds."]
+    level: Annotated[
+        Level,
+        "`critical`: clients are affected, or will be by the next failure. `unknown`: the check was not possible.",
+    ]
+    subjects: Annotated[
+        tuple[Subject, ...],
+        "The things that have the problem; the first ones if there are many. Older nodes tell none.",
+    ] = ()
+    cause: str
+    step: Annotated[str | None, "The next step, without its command; null if there is none."] = None
+    command: Annotated[str | None, "Command of the next step, ready to run; null if the step has none."] = None
+    caused_by: Annotated[tuple[ProblemId, ...], "Other problems that together explain this one."] = ()
+
+    @property
+    def id(self) -> ProblemId:
+        return ProblemId(self.kind, self.subjects[0].name if self.subjects else "")
+
+    @property
+    def step_with_command(self) -> str | None:
+        return ": ".join(filter(None, (self.step, self.command))) or None
+
+
+class DoctorCheck(StrEnum):
+    BROKERS = "brokers"
+    OFFLINE = "offline"
+    UNDER_REPLICATED = "under-replicated"
+    DAMAGE = "damage"
+    CONTROLLER = "controller"
+    MACHINES = "machines"
+    CLOCKS = "clocks"
+    DISK = "disk"
+    LAG = "lag"
+    SETTINGS = "settings"
+    LOAD = "load"
+    BACKUP = "backup"
+    ALERTS = "alerts"
+
+
+class Finding(Diagnosis, frozen=True, kw_only=True):
+    """The result of one check of the doctor."""
+
+    cause: str = field(name="message")
+    check: DoctorCheck
+    subject: Annotated[str, "The affected brokers, partitions, topics or groups."]
+    title: Annotated[str, "The subject as people call it, such as `broker 3`."]
+    remedy: Annotated[str | None, "The next step with its command; null if there is nothing to do."]
+    docs: Annotated[str | None, "Page with an explanation, relative to the repository."]
+
+
+class Incident(Finding, frozen=True, kw_only=True):
+    """A finding with the findings that it explains. It has the worst level among them."""
+
+    explained: tuple[Finding, ...]
+    effects: Annotated[tuple[str, ...], "The explained findings, as lines for people."]
+    since: Annotated[int | None, "Milliseconds since 1970; null: not known."]
+
+
+def some_names(names: Sequence[str], most: int = 3) -> str:
+    """Returns a text such as `a, b, c and 4 more`."""
+    return ", ".join(names[:most]) + (f" and {len(names) - most} more" if len(names) > most else "")

@@ -1,0 +1,79 @@
+"""The verdict on one group and topic, as commands, screens, the doctor and alerts show it."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, Final
+
+from msgspec import Struct, field
+
+from sprawl.contract.calls import NodeCall
+from sprawl.contract.diagnosis import Diagnosis, Level
+
+
+class VerdictKind(StrEnum):
+    WELL = "well"
+    IDLE = "idle"
+    CATCHING_UP = "catching-up"
+    PAUSED = "paused"
+    UNKNOWN = "unknown"
+    """Facts are missing, or fit no cause."""
+    OPEN_TRANSACTION = "open-transaction"
+    SLOW_POLL = "slow-poll"
+    CRASH_LOOP = "crash-loop"
+    STALLED_PARTITION = "stalled-partition"
+    HOT_KEY = "hot-key"
+    HOT_PARTITION = "hot-partition"
+    SLOW_MEMBER = "slow-member"
+    TOO_FEW_CONSUMERS = "too-few-consumers"
+    TOO_SLOW = "too-slow"
+    ABOUT_TO_LOSE = "about-to-lose"
+    LOST = "lost"
+    SKIPPED = "skipped"
+
+    @classmethod
+    def _missing_(cls, value: object) -> VerdictKind:
+        """Accepts the kinds of later releases."""
+        return cls.UNKNOWN
+
+
+class MarkerRange(Struct, frozen=True):
+    """Transaction markers between a committed offset and the next record."""
+
+    partition: int
+    committed: int
+    until: Annotated[int, "The offset behind them."]
+
+
+class Verdict(Diagnosis, frozen=True, kw_only=True):
+    """A coordinator's `cause` has no key and no transactional id, because readers need further rights for these."""
+
+    kind: Annotated[VerdictKind, "Later releases may add kinds."]
+    level: Annotated[Level, "A `warning` raises an alert."]
+    cause: Annotated[str, "The evidence."] = field(name="message")
+    step: Annotated[str | None, "The next step; null if there is nothing to do."] = field(name="remedy", default=None)
+    group: str
+    topic: str
+    key: Annotated[str | None, "The hot key; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."] = None
+    transactional_id: Annotated[str | None, "The transaction that the group waits for; null: none, or hidden."] = None
+    behind_seconds: Annotated[float, "Age of the oldest unread record; 0 if the group is not behind."] = 0.0
+    loses_in_seconds: Annotated[float | None, "Time until retention deletes an unread record; null: not foreseen."] = (
+        None
+    )
+    done_in_seconds: Annotated[float | None, "Time until the group has caught up; null: it does not catch up."] = None
+    markers: Annotated[tuple[MarkerRange, ...], "Transaction markers behind a committed offset. They are no lag."] = ()
+
+    @property
+    def full_cause(self) -> str:
+        if self.key is not None:
+            return f"{self.cause}. The key is {self.key!r}"
+        if self.transactional_id is not None:
+            return f"{self.cause}. The transactional id is {self.transactional_id}"
+        return self.cause
+
+
+class VerdictQuery(Struct, frozen=True):
+    group: str | None = None
+
+
+VERDICTS: Final = NodeCall[VerdictQuery, list[Verdict]]("verdicts")

@@ -1,0 +1,50 @@
+"""Tells other nodes the alerts that fire on this node, and the verdicts on the groups that it coordinates."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from sprawl.contract.alerts import ALERTS, Alert
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.metadata_feature import MetadataFeature
+from sprawl.reporting.alerts import AlertState
+from sprawl.runtime.turns import in_turns
+from sprawl.security.access import CLUSTER, Operation, Requester, Resource, check_access, group, topic, transaction
+
+
+class DiagnosisFeature(NodeFeature):
+    """Keeps the results of the latest look of `collectors/watch.py`."""
+
+    def __init__(self, node: NodeParts, metadata: MetadataFeature) -> None:
+        self._clock = node.runtime.clock
+        self._authorizer = metadata.authorizer
+        self.alerts: Sequence[AlertState] = ()
+        self.verdicts: Sequence[Verdict] = ()
+        metadata.calls.serve(ALERTS, self._firing)
+        metadata.calls.serve(VERDICTS, self._visible_verdicts)
+
+    async def _firing(self, requester: Requester, _: NoQuery) -> list[Alert]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        now = self._clock.monotonic()
+        return [replace(state.alert, for_seconds=round(now - state.since, 3)) for state in self.alerts]
+
+    async def _visible_verdicts(self, requester: Requester, query: VerdictQuery) -> list[Verdict]:
+        """Returns the verdicts on the groups and topics that the requester may describe."""
+
+        def may(operation: Operation, resource: Resource) -> bool:
+            return self._authorizer.authorize(requester, operation, resource, quiet=True)
+
+        visible = []
+        async for verdict in in_turns(verdict for verdict in self.verdicts if query.group in (None, verdict.group)):
+            if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
+                continue
+            if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
+                verdict = replace(verdict, key=None)
+            if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
+                verdict = replace(verdict, transactional_id=None, command=None)
+            visible.append(verdict)
+        return visible

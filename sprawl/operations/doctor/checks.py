@@ -1,0 +1,79 @@
+"""Runs all checks of the doctor on the facts of a cluster. Facts that are missing become findings, too."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Final
+
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+)
+from sprawl.operations.doctor.alerts import check_alerts
+from sprawl.operations.doctor.backup import BACKUP_AGE, check_backup
+from sprawl.operations.doctor.brokers import bring_back, check_brokers
+from sprawl.operations.doctor.controller import check_clock, check_quorum
+from sprawl.operations.doctor.disks import check_disks
+from sprawl.operations.doctor.facts import NO_CONTROLLER, Facts
+from sprawl.operations.doctor.kinds import (
+    passed,
+    unchecked,
+)
+from sprawl.operations.doctor.lag import check_lags, check_verdicts
+from sprawl.operations.doctor.load import check_loads
+from sprawl.operations.doctor.machines import check_machines
+from sprawl.operations.doctor.partitions import check_damage, check_leaders, check_replicas
+from sprawl.operations.doctor.settings import check_settings
+
+CHECKS: Final = tuple(DoctorCheck)
+RESTART_CHECKS: Final = (DoctorCheck.BROKERS, DoctorCheck.OFFLINE, DoctorCheck.UNDER_REPLICATED, DoctorCheck.CONTROLLER)
+"""Checks that tell whether another node may be restarted."""
+NOT_QUICK: Final = (DoctorCheck.DAMAGE, DoctorCheck.DISK, DoctorCheck.LAG, DoctorCheck.LOAD)
+"""Checks that a quick examination leaves out. With 10,000 partitions they take a second."""
+
+
+def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
+    """Returns the findings, the worst first. `most_lag` limits the lag of all groups.
+
+    Each check that was not skipped has at least one finding; `backup` only with a cloud tier."""
+    findings = [
+        *check_brokers(facts),
+        *check_leaders(facts),
+        *check_replicas(facts),
+        *check_damage(facts),
+        *check_quorum(facts),
+        *check_machines(facts),
+        *check_clock(facts),
+        *check_disks(facts),
+        *check_verdicts(facts),
+        *check_lags(facts, most_lag),
+        *check_settings(facts),
+        *check_loads(facts),
+        *check_backup(facts),
+    ]
+    findings += list(check_alerts(facts, findings))
+    findings += [_unknown(facts, check, reason) for check, reason in facts.unknown.items()]
+    judged = {*facts.skipped, DoctorCheck.BACKUP, *(finding.check for finding in findings)}
+    findings += [passed(check).about([], "nothing found") for check in CHECKS if check not in judged]
+    findings.sort(key=lambda finding: (finding.level.rank, CHECKS.index(finding.check), finding.subject))
+    if facts.controller == NO_CONTROLLER:  # no other step works without one
+        findings.sort(key=lambda finding: finding.check is not DoctorCheck.CONTROLLER)
+    return findings
+
+
+def _unknown(facts: Facts, check: DoctorCheck, reason: str) -> Finding:
+    kind = unchecked(check)
+    if check in facts.denied:
+        return kind.about([], reason, "retry as a user with DESCRIBE on the cluster, its topics and its groups")
+    if facts.silent:
+        step, caused_by = bring_back(facts, facts.silent)
+        return kind.about([], reason, f"{step}, and check again", caused_by=caused_by)
+    if check is DoctorCheck.BACKUP:
+        return BACKUP_AGE.about([], reason, "read the age from the bucket", "sprawl-admin tier verify")
+    return kind.about([], reason, "check again; if this lasts, read the logs of the brokers")
+
+
+def is_well(findings: Iterable[Finding], bad: Collection[Level], checks: Collection[str] = CHECKS) -> bool:
+    """Returns True if none of these checks has a finding with a bad level."""
+    return not any(finding.level in bad and finding.check in checks for finding in findings)

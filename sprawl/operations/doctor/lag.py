@@ -1,0 +1,53 @@
+"""Finds groups that are behind: by their verdicts, or else by their lag."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.contract.alerts import alert_subject
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+)
+from sprawl.operations.doctor.alerts import alerts_of
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.kinds import (
+    ProblemKind,
+)
+
+_PAGE: Final = "operations.md#a-consumer-is-behind"
+FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE)
+DESERTED: Final = ProblemKind("deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE)
+MOST_LAG: Final = 100_000
+"""Records. A larger lag is worth a warning if the group has no verdict, as in a cluster without HTTP."""
+
+
+def check_verdicts(facts: Facts) -> Iterator[Finding]:
+    """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice."""
+    silenced = {alert.subject for alert in alerts_of(facts, DoctorCheck.LAG) if alert.silenced_until is not None}
+    for verdict in facts.verdicts:
+        if verdict.level is not Level.OK:
+            subject = Subject.group(verdict.group, verdict.topic)
+            level = Level.ADVICE if alert_subject(subject) in silenced else verdict.level
+            kind = ProblemKind(verdict.kind, DoctorCheck.LAG, level, _PAGE)
+            yield kind.about([subject], verdict.cause, verdict.step, verdict.command)
+
+
+def check_lags(facts: Facts, limit: int | None) -> Iterator[Finding]:
+    """Finds large lags. Without a `limit`, leaves out the groups that have a verdict."""
+    most = MOST_LAG if limit is None else limit
+    judged = {verdict.group for verdict in facts.verdicts} if limit is None else set()
+    behind = {group: lag for group, lag in sorted(facts.lags.items()) if lag > most and group not in judged}
+    if deserted := [Subject.group(group) for group in behind if group in facts.deserted]:
+        cause = f"more than {most:,} records behind, and without members"
+        command = f"sprawl-admin group delete {shlex.quote(deserted[0].name)}"
+        yield DESERTED.about(deserted, cause, "start its consumers, or delete it if it is not used", command)
+    for group, lag in behind.items():
+        if group not in facts.deserted:
+            cause = f"{lag:,} records behind; more than {most:,}"
+            command = f"sprawl-admin group describe {shlex.quote(group)} --members"
+            yield FAR_BEHIND.about([Subject.group(group)], cause, "find the slow member", command)

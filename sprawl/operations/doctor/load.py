@@ -1,0 +1,38 @@
+"""Describes the load of each node. The node's alert decides whether it is overloaded, and what helps."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+)
+from sprawl.operations.doctor.alerts import alerts_of, level_of
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.kinds import (
+    ProblemKind,
+    passed,
+    unchecked,
+)
+from sprawl.operations.loads import load_sentence
+
+OVERLOADED: Final = ProblemKind("overloaded", DoctorCheck.LOAD, Level.WARNING, "alerts.md#sprawlnodeoverloaded")
+
+
+def check_loads(facts: Facts) -> Iterator[Finding]:
+    alerts = {alert.node: alert for alert in alerts_of(facts, DoctorCheck.LOAD)}
+    for load in facts.loads:
+        node = load["node"]
+        subjects = [Subject.broker(node)]
+        if node in facts.silent or node not in facts.active:
+            continue  # the check of brokers names it
+        if load["unknown"]:
+            yield unchecked(DoctorCheck.LOAD).about(subjects, load["unknown"], f"check again, or upgrade broker {node}")
+        elif (alert := alerts.get(node)) is not None:
+            yield OVERLOADED.about(subjects, load_sentence(load), alert.step or alert.text, level=level_of(alert))
+        else:
+            yield passed(DoctorCheck.LOAD).about(subjects, load_sentence(load))

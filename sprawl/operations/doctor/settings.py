@@ -1,0 +1,135 @@
+"""Finds settings that put records at risk."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from typing import Final
+
+from sprawl.contract.diagnosis import (
+    DoctorCheck,
+    Finding,
+    Level,
+    Subject,
+    SubjectType,
+)
+from sprawl.operations.acl_reasons import bypassed_denials, delay_targets
+from sprawl.operations.doctor.facts import Facts
+from sprawl.operations.doctor.kinds import (
+    ProblemKind,
+    topics_of,
+)
+from sprawl.quorum.image import FORMER_REPLICAS
+
+_PAGE: Final = "operations.md#a-setting-is-at-risk"
+ONE_REPLICA: Final = ProblemKind("one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
+UNCLEAN_ELECTION: Final = ProblemKind("unclean-election", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
+NO_SPARE_REPLICA: Final = ProblemKind("no-spare-replica", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
+ONE_COPY: Final = ProblemKind("one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
+ACL_BYPASSED: Final = ProblemKind("acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
+FEATURE_LOW: Final = ProblemKind("feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
+SHRUNK: Final = ProblemKind(
+    "shrunk", DoctorCheck.SETTINGS, Level.ADVICE, "operations.md#a-majority-of-the-voters-is-lost"
+)
+
+
+def check_settings(facts: Facts) -> Iterator[Finding]:
+    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls):
+        yield from check(facts)
+
+
+def _former_replicas(facts: Facts) -> dict[str, int]:
+    """Returns the topics that wait for the replicas that they had before a recovery or a restore, with their number."""
+    return {topic: int(own[FORMER_REPLICAS]) for topic, own in facts.settings.items() if FORMER_REPLICAS in own}
+
+
+def growing_topics(facts: Facts) -> set[str]:
+    """Returns the topics whose few replicas `_missing_replicas` explains. Internal topics grow with the others."""
+    former = _former_replicas(facts)
+    return {*former, *facts.internal_topics} if former else set()
+
+
+def _missing_replicas(facts: Facts) -> Iterator[Finding]:
+    """Finds shrunken topics. With `min.insync.replicas` kept, it only advises: a small cluster may be meant."""
+    former = _former_replicas(facts)
+    if not former:
+        return
+    wanted = max(former.values())
+    step = "wait while the cluster adds replicas on the new machines"
+    if len({facts.machines.get(broker) for broker in facts.active}) < wanted:
+        step = f"add machines until there are {wanted}, with empty data directories: the topics then grow by themselves"
+    is_below_minimum = any(
+        len(place.replicas) < int(facts.settings[place.topic].get("min.insync.replicas", "1"))
+        for place in facts.placed
+        if place.topic in former
+    )
+    level = Level.WARNING if is_below_minimum else Level.ADVICE
+    cause = "fewer replicas than before the cluster was recovered or restored: records may have only one copy"
+    yield SHRUNK.about(topics_of(sorted(former)), cause, step, level=level)
+
+
+def _topic_settings(facts: Facts) -> Iterator[Finding]:
+    growing = growing_topics(facts)
+    widths: dict[str, int] = {}
+    for place in facts.placed:
+        if place.topic not in growing:
+            widths[place.topic] = min(len(place.replicas), widths.get(place.topic, len(place.replicas)))
+    alone = sorted(topic for topic, width in widths.items() if width == 1 and len(facts.active) > 1)
+    internal = facts.internal_topics
+    cause = "only one replica: its records are lost if the broker's disk fails"
+    if names := [topic for topic in alone if topic in internal]:
+        step = "wait: the cluster adds replicas to internal topics"
+        yield ONE_REPLICA.about(topics_of(names), cause, step, level=Level.WARNING)
+    if names := [topic for topic in alone if topic not in internal]:
+        command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
+        yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
+    for topic, settings in sorted(facts.settings.items()):
+        width = widths.get(topic, 0)
+        if settings.get("unclean.leader.election.enable") == "true":
+            cause = "unclean.leader.election.enable=true: a leader may lack acknowledged records"
+            command = f"sprawl-admin config alter topic {topic} --set unclean.leader.election.enable=false"
+            yield UNCLEAN_ELECTION.about([Subject.topic(topic)], cause, command=command)
+        least = int(settings.get("min.insync.replicas", "1"))
+        if least >= width > 1:
+            cause = (
+                f"min.insync.replicas={least} with {width} replicas: when one broker is down, producers with acks=all "
+                "fail"
+            )
+            command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas={width - 1}"
+            if least == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
+                command = f"sprawl-admin topic alter {topic} --replicas 3"
+            yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, command=command)
+        elif least > width == 1:
+            cause = f"min.insync.replicas={least} with 1 replica: acknowledged records have only one copy"
+            command = f"sprawl-admin topic alter {topic} --replicas {least + 1}"
+            if least >= len(facts.active):
+                command = f"sprawl-admin config alter topic {topic} --set min.insync.replicas=1"
+            yield ONE_COPY.about([Subject.topic(topic)], cause, command=command)
+    risky = sorted(
+        topic
+        for topic, settings in facts.settings.items()
+        if widths.get(topic, 0) >= 3 and settings.get("min.insync.replicas") == "1"
+    )
+    if risky:
+        cause = "min.insync.replicas=1: acknowledged records may have only one copy"
+        command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
+        yield ONE_COPY.about(topics_of(risky), cause, "for each", command)
+
+
+def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
+    targets = delay_targets(facts.settings)
+    for name, principal in bypassed_denials(targets, facts.topic_acls, facts.access):
+        cause = f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers its records there"
+        command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
+        yield ACL_BYPASSED.about([Subject.topic(name)], cause, command=command)
+
+
+def _features(facts: Facts) -> Iterator[Finding]:
+    low = [
+        Subject(SubjectType.FEATURE, feature["name"])
+        for feature in facts.features
+        if feature["level"] < feature["highest"]
+    ]
+    if low:
+        cause = "all brokers support a higher level of these features"
+        yield FEATURE_LOW.about(low, cause, command="sprawl-admin feature alter --yes")
