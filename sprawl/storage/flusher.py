@@ -139,7 +139,7 @@ class LogFlusher:
         self._logged_durable = offset
         log = self.log
         if offset > log.durable_offset and self._sync.stable_offset >= self._direct_offset:
-            log.durable_offset = offset
+            log.mark_durable(offset)
             log.events.advanced()
 
     async def sync_logged(self) -> None:
@@ -162,7 +162,7 @@ class LogFlusher:
         if log.closed:
             return
         if self.durability is Durability.MEMORY:
-            log.durable_offset = log.log_end_offset
+            log.mark_durable(log.log_end_offset)
             if self._tail.unwritten_bytes >= _MEMORY_THRESHOLD:
                 self.write_pending()
             log.events.advanced()
@@ -214,9 +214,9 @@ class LogFlusher:
             return
         self.writes_directly = self._refused_by_disk
         if self.durability is Durability.MEMORY:
-            log.durable_offset = log.log_end_offset
+            log.mark_durable(log.log_end_offset)
         elif self.durability is Durability.DISK and not log.segments.active.ends_after_gap:
-            log.durable_offset = self._tail.logged_offset
+            log.mark_durable(self._tail.logged_offset)
         elif self.durability is Durability.STORE:
             log.events.written()
             self.unstored()
@@ -239,7 +239,7 @@ class LogFlusher:
         """Takes the end of the segments that a sync has reached."""
         log = self.log
         if self.durability not in _NOT_BY_SYNC and not log.closed:
-            log.durable_offset = max(log.durable_offset, min(offset, self._tail.written_offset))
+            log.mark_durable(max(log.durable_offset, min(offset, self._tail.written_offset)))
             log.events.advanced()
             self._advance_by_logged(self._logged_durable)
 
@@ -247,7 +247,7 @@ class LogFlusher:
         """The object store has all records below `offset`."""
         log = self.log
         if offset > log.durable_offset and not log.closed:
-            log.durable_offset = offset
+            log.mark_durable(offset)
             log.events.advanced()
 
     async def make_stable(self) -> None:

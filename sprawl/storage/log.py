@@ -8,7 +8,7 @@ Records below `local_start_offset` are in the cloud tier. Without a tier there a
 
 A leader appends with `append_batch`, a follower with `append_replicated`. All else is done by the log's parts:
 
-    flusher      brings batches to files, and moves `durable_offset`
+    flusher      brings batches to files, and decides when they are durable
     reader       finds batches in the tail and in the segments
     start        moves `log_start_offset`, and drops segments
     truncation   moves the end back
@@ -340,6 +340,11 @@ class Log:
         self.checkpoints.is_outdated = True
         self.flusher.schedule(header.size)
 
+    def mark_durable(self, end: int) -> None:
+        """Moves `durable_offset`, which has no other writer. It goes back only with the end of the log."""
+        assert min(self.durable_offset, self.log_end_offset) <= end <= self.log_end_offset, f"{self}: durable at {end}"
+        self.durable_offset = end
+
     def write_pending(self) -> None:
         """Writes all records that the segments lack."""
         self.flusher.write_pending()
@@ -375,8 +380,7 @@ class Log:
             self.epochs.truncate_end(end)
             self.producers.roll_back(end)
             self.aborted.truncate(end)
-            self.log_end_offset = end
-            self.durable_offset = min(self.durable_offset, end)
+            self._move_end(end)
 
     def end_at(self, offset: int, producers: ProducerStates) -> None:
         """Takes the new end of the files, with the producer states that belong to it."""
@@ -397,15 +401,18 @@ class Log:
         self.log_start_offset = self.stored_start_offset = start
         self.damage.emptied(offset)
         self._ends(offset)
-        self.durable_offset = offset
+        self.mark_durable(offset)
 
     def _ends(self, offset: int) -> None:
-        self.log_end_offset = offset
-        self.durable_offset = min(self.durable_offset, offset)
+        self._move_end(offset)
         self.high_watermark = min(self.high_watermark, offset)
         self.checkpoints.is_outdated = True
         self.flusher.truncated()
         self.damage.truncated(offset)
+
+    def _move_end(self, end: int) -> None:
+        self.log_end_offset = end
+        self.mark_durable(min(self.durable_offset, end))
 
     def truncated(self) -> None:
         self.events.changed()

@@ -475,7 +475,7 @@ MUTANTS: Final = (
         "durable-before-the-sync",
         "sprawl.storage.flusher:LogFlusher._settle",
         "self._direct_offset = self._tail.written_offset",
-        "log.durable_offset = log.written_offset; log.events.advanced()",
+        "log.mark_durable(log.written_offset); log.events.advanced()",
         kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
         world=_RECORDS,
     ),
