@@ -155,7 +155,7 @@ def main() -> None:
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"{', '.join(SHAPES)} (default: all)")
     parser.add_argument("--beside", default="c6626e3", metavar="COMMIT", help="the commit to compare with, or 'none'")
     parser.add_argument("--compiled", action="store_true", help="also the compiled build; counts show what is left")
-    parser.add_argument("--tree", type=Path, action="append", default=[], help="one more directory with a build")
+    parser.add_argument("--tree", type=Path, action="append", default=[], help="a build, in place of the source")
     parser.add_argument("--by", choices=["module", "function"], help="break the instructions down")
     parser.add_argument("--batches", type=int, help="batches in a round, in place of the shape's")
     parser.add_argument("--turns", type=int, default=6, help="turns for the CPU time; 0 only counts instructions")
@@ -167,7 +167,8 @@ def main() -> None:
         trees = {}
         if options.beside != "none":
             trees[options.beside] = earlier_version(options.beside, Path(scratch, "earlier")).parent
-        trees["source"] = _REPOSITORY
+        if not options.tree:
+            trees["source"] = _REPOSITORY
         if options.compiled and (reason := obstacle()):
             print(f"The compiled build is left out, because {reason}.")
         elif options.compiled:
