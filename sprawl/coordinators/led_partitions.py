@@ -44,7 +44,8 @@ class LedPartitions(Generic[ShardT]):
         make_shard: MakeShard[ShardT],
         partition_count: Callable[[], int | None],
         sweeps: Sequence[Sweep[ShardT]] = (),
-        clock_in_doubt: Callable[[], bool] = lambda: False,
+        *,
+        clock_in_doubt: Callable[[], bool],
     ) -> None:
         """`partition_count` returns the partitions of the topic, or None while it does not exist."""
         self._settings = settings
@@ -139,15 +140,14 @@ class LedPartitions(Generic[ShardT]):
 
     def shard(self, partition: int) -> ShardT:
         """Raises `ApiError` if this node does not lead the partition or is still loading it."""
-        led = self._led.get(partition)
-        if led is not None and led.shard is not None:
-            return led.shard
-        name = f"{self._settings.topic}-{partition}"
+        led, topic = self._led.get(partition), self._settings.topic
         if led is None:
-            message = f"{name} is not led by this node: find the coordinator again"
+            message = f"{topic}-{partition} is not led by this node: find the coordinator again"
             raise ApiError(ErrorCode.NOT_COORDINATOR, message)
-        self._proof(partition)  # a leader in doubt does not load
-        raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{name} is still loading: try again")
+        self._proof(partition)  # the replica follows, or is in doubt, some turns before its shard is dropped
+        if led.shard is None:
+            raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"{topic}-{partition} is still loading: try again")
+        return led.shard
 
     def proofs(self, keys: Iterable[str] | None) -> list[LeaderProof]:
         """Begins the proofs that this node coordinates the keys of a request; None: all that it leads.

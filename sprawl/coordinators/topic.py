@@ -47,7 +47,7 @@ class CoordinatorNode:
     settled: WaitUntilApplied
     create_topic: CreateTopic
     isolation: Isolation
-    clock_in_doubt: Callable[[], bool] = lambda: False
+    clock_in_doubt: Callable[[], bool]
 
 
 class CoordinatorTopic(Generic[ShardT]):
@@ -67,7 +67,9 @@ class CoordinatorTopic(Generic[ShardT]):
         self._node = node
         self._forget = forget
         self._deleted: dict[UUID, str] = {}
-        self.led: Final = LedPartitions(settings, log, make_shard, self.partition_count, sweeps, node.clock_in_doubt)
+        self.led: Final = LedPartitions(
+            settings, log, make_shard, self.partition_count, sweeps, clock_in_doubt=node.clock_in_doubt
+        )
         self._topic_id: UUID | None = None
         self._changed = asyncio.Event()
         self._creating = asyncio.Lock()

@@ -1,7 +1,7 @@
 """Declares Kafka's APIs, each beside the method that answers it.
 
     class ProducerHandlers(ApiHandlers):
-        @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(), access=Access.PER_ITEM)
+        @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
         def describe_producers(self, context, request): ...
 
 A declaration names permitted callers, the required access, the node that answers, and the announced versions. Routing,

@@ -269,7 +269,7 @@ class SplitRequest(Generic[P, A]):
     error_of: Callable[[A], int]
     refusal: Callable[[P, ErrorCode], A]
     forwarder: Forwarder
-    repeatable: Callable[[P], bool] = lambda _: True
+    repeatable: Callable[[P], bool]
     """Returns True if a part may be sent again after a failure with unknown outcome."""
 
     async def ask(self, parts: Sequence[P], timeout: float) -> list[A]:

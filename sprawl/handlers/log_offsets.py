@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from sprawl.events.event_log import RECORDS_DELETED
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
-from sprawl.handlers.served_by import PartitionLeaders
+from sprawl.handlers.served_by import PartitionLeaders, idempotent
 from sprawl.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.settings import check_client_may_write
@@ -60,7 +60,7 @@ class LogOffsetHandlers(ApiHandlers):
         self._router = router
         self._authorizer = authorizer
 
-    @api(ApiKey.LIST_OFFSETS, served_by=PartitionLeaders(), access=Access.PER_ITEM)
+    @api(ApiKey.LIST_OFFSETS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
     async def list_offsets(self, context: RequestContext, request: ListOffsetsRequest) -> ListOffsetsResponse:
         response, answered = ListOffsetsResponse(), 0
         began = asyncio.get_running_loop().time()
@@ -100,7 +100,7 @@ class LogOffsetHandlers(ApiHandlers):
 
     @api(
         ApiKey.DELETE_RECORDS,
-        served_by=PartitionLeaders(),
+        served_by=PartitionLeaders(idempotent),
         access=Access.PER_ITEM,
         act=AdministrativeAct(RECORDS_DELETED, _trimmed),
     )
@@ -141,7 +141,7 @@ class LogOffsetHandlers(ApiHandlers):
         except ApiError as error:
             result.error_code = int(error.code)
 
-    @api(ApiKey.OFFSET_FOR_LEADER_EPOCH, served_by=PartitionLeaders(), access=Access.PER_ITEM)
+    @api(ApiKey.OFFSET_FOR_LEADER_EPOCH, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
     def offset_for_leader_epoch(
         self, context: RequestContext, request: OffsetForLeaderEpochRequest
     ) -> OffsetForLeaderEpochResponse:

@@ -111,11 +111,12 @@ class ProduceHandlers(ApiHandlers):
         hints: LeaderHints | None = None,
         read_scheduler: ReadScheduler | None = None,
         in_thread: InThread = without_thread,
-        guard: TransactionGuard | None = None,
+        *,
+        guard: TransactionGuard | None,
+        settings_of: TopicSettings,
+        check_schemas: CheckSchemas,
         pass_on: PassOn = lambda *_: None,
         traffic: ProducerTraffic | None = None,
-        settings_of: TopicSettings = lambda _: None,
-        check_schemas: CheckSchemas = lambda *_: None,
         harm: ClientHarm | None = None,
     ) -> None:
         """`hints` adds new leaders to responses. `read_scheduler` learns of waiting producers. `in_thread` runs long

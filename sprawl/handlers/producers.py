@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders
+from sprawl.handlers.served_by import CoordinatorOfTransaction, PartitionLeaders, idempotent
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
@@ -93,7 +93,7 @@ class ProducerHandlers(ApiHandlers):
         self._transactions.note_client(transactional_id, f"{context.client_id[:200]} on {context.client_host}")
         return InitProducerIdResponse(producer_id=identity.producer_id, producer_epoch=identity.epoch)
 
-    @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(), access=Access.PER_ITEM)
+    @api(ApiKey.DESCRIBE_PRODUCERS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
     async def describe_producers(
         self, context: RequestContext, request: DescribeProducersRequest
     ) -> DescribeProducersResponse:

@@ -76,9 +76,14 @@ class ActiveController:
 # -- by partition -----------------------------------------------------------------------------------------------------
 
 
+def idempotent(request: object) -> bool:
+    """Declares that a repetition of any request of an API does no harm."""
+    return True
+
+
 @dataclass(frozen=True, slots=True)
 class PartitionLeaders:
-    repeatable: Callable[[Any], bool] = lambda _: True
+    repeatable: Callable[[Any], bool]
     """Returns True if a request may be sent again after a failure with unknown outcome."""
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
@@ -368,6 +373,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
                 response_type, item, context.api_version, int(_retriable(error)), None
             ),
             forwarder=forwarder,
+            repeatable=idempotent,
         )
         response: Any = response_type()
         setattr(response, groups.answered, await split.ask(list(groups.of(request)), _TIMEOUT))

@@ -75,7 +75,7 @@ class TopicHandlers(ApiHandlers):
         authorizer: Authorizer,
         settled: Settled,
         mutations: MutationQuota,
-        check_may_grow: GrowthCheck | None = None,
+        check_may_grow: GrowthCheck,
     ) -> None:
         self._controller = controller
         self._image = image
@@ -255,8 +255,7 @@ class TopicHandlers(ApiHandlers):
                 answer.error_message = f"{context.principal} may not ALTER this topic."
             else:
                 try:
-                    if self._check_may_grow is not None:
-                        await self._check_may_grow(topic_entry.name, topic_entry.count)
+                    await self._check_may_grow(topic_entry.name, topic_entry.count)
                     wanted.append(topic_entry)
                 except ApiError as refusal:
                     answer.error_code, answer.error_message = refusal.code, refusal.message

@@ -212,12 +212,14 @@ class RecordsFeature(NodeFeature):
             self._metadata.leader_hints,
             self.read_scheduler,
             runtime.in_thread,
-            guard,
-            pass_on,
-            node.producer_traffic,
-            lambda name: node.settings.log_config(node.image(), name) if name in node.image().topics else None,
-            check_schemas,
-            node.listeners.harm,
+            guard=guard,
+            pass_on=pass_on,
+            traffic=node.producer_traffic,
+            settings_of=lambda name: (
+                node.settings.log_config(node.image(), name) if name in node.image().topics else None
+            ),
+            check_schemas=check_schemas,
+            harm=node.listeners.harm,
         )
         return (
             self._fetch,

@@ -64,7 +64,7 @@ def check_produce(
     produce_version: int,
     now_ms: int,
     checks: ProducerChecks,
-    settings_of: TopicSettings = lambda _: None,
+    settings_of: TopicSettings,
 ) -> Checked | Callable[[], Checked]:
     """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
     if not records:

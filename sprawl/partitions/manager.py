@@ -67,11 +67,12 @@ class PartitionManager:
         clock: Clock,
         config_of: Callable[[MetadataImage, str], TopicConfig],
         kept: frozenset[str],
+        *,
+        surely_leading: Callable[[], bool],
         fetchers: ReplicaFetchers | None = None,
         isr_due: Callable[[Replica], None] = lambda _: None,
         damaged: Callable[[], None] = lambda: None,
         cold: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
-        surely_leading: Callable[[], bool] = lambda: True,
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
         config_from: Callable[[Mapping[str, str]], TopicConfig] = TopicConfig.of,
     ) -> None:

@@ -63,7 +63,7 @@ class Replica:
         *,
         node_id: int,
         clock: Clock,
-        surely_leading: Callable[[], bool] = lambda: True,
+        surely_leading: Callable[[], bool],
         events: ReplicaEvents | None = None,
     ) -> None:
         """`surely_leading` returns True if no other node can lead yet what this one leads."""

@@ -35,7 +35,7 @@ class Router:
         node_id: int,
         partitions: PartitionManager,
         image: Callable[[], MetadataImage],
-        may_lag: Callable[[], bool] = lambda: False,
+        may_lag: Callable[[], bool],
     ) -> None:
         """`may_lag` returns True if other nodes may have newer metadata."""
         self._node_id = node_id

@@ -166,7 +166,7 @@ class Cleaner:
         runtime: Runtime,
         logs: Callable[[], Sequence[Log]],
         high_watermark_of: Callable[[Log], int],
-        unwritten: Callable[[Log], int | None] = lambda log: None,
+        unwritten: Callable[[Log], int | None],
     ) -> None:
         """`settings`: those in force now. `logs`: not those of the cluster's own topics, whose writers keep them
         small. `unwritten`: see `RetentionLimits`."""

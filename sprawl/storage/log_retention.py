@@ -28,11 +28,11 @@ class RetentionLimits:
 
     producer_expiration_ms: Callable[[], int]
     """Returns `producer.id.expiration.ms`."""
-    high_watermark_of: Callable[[Log], int] = lambda log: log.durable_offset
+    high_watermark_of: Callable[[Log], int]
     """Returns the end of a log's committed records. Retention deletes no others."""
-    tiered_until: Callable[[Log], int] = lambda log: 0
+    tiered_until: Callable[[Log], int]
     """Returns the end of the records that the cloud tier has too. Local retention deletes only these."""
-    unwritten: Callable[[Log], int | None] = lambda log: None
+    unwritten: Callable[[Log], int | None]
     """Returns the first offset that the topic's table lacks; None without a table. Retention waits a day for it."""
 
 

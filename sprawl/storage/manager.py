@@ -143,7 +143,12 @@ class LogManager:
             runtime.files,
             self._later,
             settings.tier_idle_ms,
-            RetentionLimits(producer_expiration_ms=lambda: settings.producer_expiration_ms),
+            RetentionLimits(
+                producer_expiration_ms=lambda: settings.producer_expiration_ms,
+                high_watermark_of=lambda log: 0,  # keeps all records until the node knows their readers (`limit`)
+                tiered_until=lambda log: 0,
+                unwritten=lambda log: None,
+            ),
         )
 
     @property

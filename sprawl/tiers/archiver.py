@@ -113,7 +113,7 @@ class ArchiverDependencies:
     upload_seconds: float
     """Longest time of an upload. Older unfinished uploads may be deleted."""
     ages: BackupAges
-    unwritten: Callable[[Log], int | None] = lambda log: None
+    unwritten: Callable[[Log], int | None]
     """See `RetentionLimits`."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""

@@ -101,7 +101,7 @@ class TierCompaction:
         store: ObjectStore,
         uploads: Uploads,
         runtime: Runtime,
-        unwritten: Callable[[Log], int | None] = lambda log: None,
+        unwritten: Callable[[Log], int | None],
     ) -> None:
         """`unwritten`: see `RetentionLimits`."""
         self._unwritten = unwritten

@@ -82,7 +82,7 @@ class TierService:
         group_records: GroupRecords,
         note_event: NoteEvent,
         surely_leading: Callable[[], bool],
-        unwritten: Callable[[Log], int | None] = lambda log: None,
+        unwritten: Callable[[Log], int | None],
     ) -> None:
         """`records` gives the leaders of the tier's topic access to it, once partitions are open.
 

@@ -6,7 +6,7 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
-from sprawl.handlers.served_by import EveryNode, PartitionLeaders
+from sprawl.handlers.served_by import EveryNode, PartitionLeaders, idempotent
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS
@@ -51,7 +51,7 @@ async def test_produce_keeps_order_after_request_forwarded_to_several_nodes() ->
         leader_of=lambda name, topic_id, index: index,
         isolation=Isolation(),
     )
-    handle = PartitionLeaders().route(append, forwarder)
+    handle = PartitionLeaders(idempotent).route(append, forwarder)
     sent = [produce(p0=b"first", p1=b"elsewhere"), produce(p0=b"second")]
     await asyncio.gather(*map(answer_of, sent))
     assert appended.index(b"first") < appended.index(b"second")

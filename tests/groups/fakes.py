@@ -9,7 +9,6 @@ from functools import wraps
 from typing import Any, TypeVar, cast
 from uuid import UUID
 
-from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard, OffsetTransaction
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, TopicNamePartition
@@ -25,6 +24,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.transaction_markers import TransactionMarker
+from tests import unguarded
 from tests.groups.script import subscription
 from tests.groups.settings import AT_ONCE, DEFAULTS
 
@@ -232,7 +232,7 @@ class Coordinating:
         self.runtime = FakeRuntime()
         self.image = MetadataImage("cluster")
         self.share_states = FakeShareStates()
-        self.led = LedPartitions(
+        self.led = unguarded.led_partitions(
             settings.topic,
             self.log,
             lambda journal: GroupCoordinatorShard(

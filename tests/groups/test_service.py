@@ -8,7 +8,6 @@ from dataclasses import replace
 from typing import cast
 from uuid import UUID
 
-from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.groups.coordinator_shard import Committer
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.records import TOPIC
@@ -17,6 +16,7 @@ from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests import unguarded
 from tests.groups.fakes import FakeLog, FakeRuntime, FakeShareStates, on_virtual_time, settle
 from tests.groups.settings import AT_ONCE, DEFAULTS
 
@@ -54,7 +54,9 @@ class Serving:
         self.service = GroupService(
             cast(Runtime, FakeRuntime()),
             replace(DEFAULTS, limits=AT_ONCE, topic=replace(DEFAULTS.topic, partitions=3)),
-            CoordinatorNode(ME, lambda: cast(MetadataImage, self.image), self._settled, self._create, Isolation()),
+            unguarded.coordinator_node(
+                ME, lambda: cast(MetadataImage, self.image), self._settled, self._create, Isolation()
+            ),
             self.log,
             FakeShareStates(),
         )

@@ -11,19 +11,18 @@ from uuid import UUID
 import pytest
 
 from sprawl.config.topics import TopicConfig
-from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.groups.coordinator_shard import Committer
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.records import TOPIC
 from sprawl.groups.requests import JoinRequest, Strategy, SyncRequest
 from sprawl.groups.service import GroupService
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.isolation import Isolation
 from sprawl.routing.router import Router
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests import unguarded
 from tests.groups.fakes import FakeShareStates
 from tests.groups.script import subscription
 from tests.groups.settings import AT_ONCE, DEFAULTS
@@ -50,10 +49,10 @@ class Broker:
         self.image = image(epoch)
         self.logs = LogManager(runtime, "/data", STORAGE, power_failed=power_failed)
         config = TopicConfig.of({**SETTINGS.topic.config, "sprawl.durability": "fsync", "segment.bytes": "1048576"})
-        self.partitions = PartitionManager(1, self.logs, runtime.clock, lambda *_: config, kept=frozenset())
-        router = Router(1, self.partitions, lambda: self.image)
+        self.partitions = unguarded.partition_manager(1, self.logs, runtime.clock, lambda *_: config, kept=frozenset())
+        router = self.router = Router(1, self.partitions, lambda: self.image, may_lag=lambda: False)
         log = KeyedLog(TOPIC, router, runtime.clock)
-        node = CoordinatorNode(1, lambda: self.image, self.partitions.settled, self._no_topic, Isolation())
+        node = unguarded.coordinator_node(1, lambda: self.image, self.partitions.settled, self._no_topic, Isolation())
         self.groups = GroupService(runtime, SETTINGS, node, log, FakeShareStates())
 
     async def _no_topic(self, *_: object) -> None:
@@ -174,3 +173,24 @@ async def survive(world: Simulation, rounds: int) -> None:
 def test_acknowledged_offset_commits_survive_crashes(seed: int) -> None:
     with Simulation(seed=seed) as world:
         world.run(survive(world, rounds=4))
+
+
+def test_a_coordinator_refuses_as_soon_as_its_replica_follows() -> None:
+    """The shard is dropped only after all partitions have taken the new image."""
+
+    async def deposed(runtime: SimulatedRuntime) -> ErrorCode:
+        broker = Broker(runtime, 1)
+        await broker.start()
+        for index in range(PARTITIONS):
+            broker.router.leader(TOPIC, index).replica.follow(PartitionImage(index, 2, 2, 1, (1, 2), (1, 2)))
+        with pytest.raises(ApiError) as refusal:
+            broker.groups.topic.led.shard_of("orders")
+        return refusal.value.code
+
+    async def on(node) -> ErrorCode:
+        return await node.run(deposed(node.runtime))
+
+    with Simulation(1) as world:
+        node = world.node("broker")
+        node.runtime.files.make_dirs("/data")
+        assert world.run(on(node)) is ErrorCode.NOT_COORDINATOR

@@ -12,7 +12,6 @@ from sprawl.handlers.configs import ConfigHandlers
 from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.metadata import MetadataHandlers
 from sprawl.handlers.reassignments import ReassignmentHandlers
-from sprawl.handlers.topics import TopicHandlers
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.quotas.rates import Windows
 from sprawl.routing.endpoints import Endpoints
@@ -20,6 +19,7 @@ from sprawl.security.peers import PeerIdentity
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request
+from tests import unguarded
 from tests.handlers.wired import Denying, ask
 from tests.quorum.world import Member, start
 from tools.simulated_runtime import Simulation
@@ -64,7 +64,9 @@ def serve(
         config = member.settings.static
         mutations = MutationQuota(served.quotas, node.runtime.clock)
         families = (
-            TopicHandlers(member.controller, lambda: quorum.image, member.settings, access, settled, mutations),
+            unguarded.topic_handlers(
+                member.controller, lambda: quorum.image, member.settings, access, settled, mutations
+            ),
             ConfigHandlers(member.controller, lambda: quorum.image, member.settings, access),
             MetadataHandlers(member.controller, quorum, config, told, access, settled, mutations),
             ClusterHandlers(quorum, member.controller, told, access),

@@ -4,7 +4,6 @@ import asyncio
 import random
 
 from sprawl.handlers.fetch import FetchHandlers
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.turns import TURN
@@ -20,6 +19,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tests.handlers.test_fetch_waits import Router
 from tests.partitions.test_partition import partition, send
 
@@ -47,7 +47,7 @@ def batches_for(topic, count):
 async def test_produce_checks_an_allowed_topic_once_and_refuses_each_batch_of_another(tmp_path):
     async with partition(tmp_path) as led:
         rights = Rights(("ann", "orders"))
-        handlers = ProduceHandlers(Router([led]), rights, lambda: 1)
+        handlers = unguarded.produce_handlers(Router([led]), rights, lambda: 1)
         request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 5), batches_for("secrets", 2)])
         orders, secrets = (await answer_of(handlers.produce(context_of("ann"), request))).responses
         assert [answer.base_offset for answer in orders.partition_responses] == [0, 1, 2, 3, 4]
@@ -59,7 +59,7 @@ async def test_produce_checks_an_allowed_topic_once_and_refuses_each_batch_of_an
 
 async def test_produce_request_with_many_batches_lets_others_run(tmp_path):
     async with partition(tmp_path) as led:
-        handlers = ProduceHandlers(Router([led]), Rights(("ann", "orders")), lambda: 1)
+        handlers = unguarded.produce_handlers(Router([led]), Rights(("ann", "orders")), lambda: 1)
         request = ProduceRequest(acks=1, topic_data=[batches_for("orders", 3 * TURN)])
         outcome = handlers.produce(context_of("ann"), request)
         assert led.log.log_end_offset < TURN

@@ -10,7 +10,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.config.topics import TopicConfig
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import Hangup, RequestContext, answer_of
@@ -18,6 +17,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 
 NOW = 1_700_000_000_000
 LARGE, SMALL = 1000, 1
@@ -35,7 +35,7 @@ class Node:
         self.taken: list[int] = []
         """Numbers of records, batch by batch."""
         self.may_work = asyncio.Event()
-        self.handlers = ProduceHandlers(cast(Any, self), AllowAll(), lambda: NOW, in_thread=self.in_thread)
+        self.handlers = unguarded.produce_handlers(cast(Any, self), AllowAll(), lambda: NOW, in_thread=self.in_thread)
 
     def topic_name(self, name: str, topic_id: UUID) -> str:
         return name

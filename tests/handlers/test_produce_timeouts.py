@@ -12,13 +12,13 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import read_header
+from tests import unguarded
 from tests.handlers.test_produce_verdicts import BATCH
 from tests.partitions.test_partition import partition, send
 
@@ -36,7 +36,7 @@ class Node:
 
         monkeypatch.setattr(produce, "check_produce", unchecked)
         self.commits: list[Commit] = []
-        self.handlers = ProduceHandlers(cast(Any, self), AllowAll(), lambda: 0)
+        self.handlers = unguarded.produce_handlers(cast(Any, self), AllowAll(), lambda: 0)
 
     def topic_name(self, name: str, topic_id: UUID) -> str:
         return name

@@ -10,13 +10,13 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.waiting import Appended
 from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from sprawl_protocol.records import Record, build_batch, read_header
+from tests import unguarded
 
 
 class Refusing:
@@ -49,7 +49,7 @@ def unchecked(*_: Any) -> Any:
 async def refusal(code: ErrorCode, monkeypatch: pytest.MonkeyPatch, *, certain: bool) -> int:
     monkeypatch.setattr(produce, "check_produce", unchecked)
     monkeypatch.setattr(Refusing.replica, "surely_leads", certain)
-    handlers = ProduceHandlers(cast(Any, Refusing(code)), AllowAll(), lambda: 0)
+    handlers = unguarded.produce_handlers(cast(Any, Refusing(code)), AllowAll(), lambda: 0)
     data = TopicProduceData(name="orders", partition_data=[PartitionProduceData(index=0, records=b"")])
     request = ProduceRequest(acks=-1, timeout_ms=1000, topic_data=[data])
     context = RequestContext(12, "test", "", Principal("User", "one"), "PLAINTEXT", 0)

@@ -9,13 +9,13 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.partition import Partition
 from sprawl.security.access import ANONYMOUS, Operation
 from sprawl.wire.dispatch import Hangup, RequestContext, answer_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tests.handlers.wired import Denying
 from tests.partitions.test_partition import partition
 from tests.partitions.test_transactions import Coordinator, guard_of
@@ -29,7 +29,7 @@ class Node:
     def __init__(self, led: Partition, coordinator: Coordinator, authorizer: Denying | None = None) -> None:
         self._led = led
         self._connection = RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 1)
-        self._handlers = ProduceHandlers(
+        self._handlers = unguarded.produce_handlers(
             cast(Any, self), authorizer or Denying(), lambda: NOW, guard=guard_of(coordinator)
         )
 

@@ -7,12 +7,13 @@ from typing import Any
 
 import pytest
 
-from sprawl.partitions.append import ProducerChecks, check_import, check_produce
+from sprawl.partitions.append import ProducerChecks, check_import
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, check_crc, read_header
+from tests import unguarded
 from tests.partitions.test_partition import partition
 from tests.protocol.crafting import changed
 
@@ -26,7 +27,7 @@ def checked(check):
 
 
 def produce(led: Partition, data: bytes | bytearray) -> Appended:
-    batch, header = checked(check_produce(data, led, 12, NOW, ProducerChecks()))
+    batch, header = checked(unguarded.check_produce(data, led, 12, NOW, ProducerChecks()))
     return led.append(batch, header, all_replicas=False)
 
 
@@ -82,16 +83,16 @@ LONG_CHECKS = {
 async def test_a_long_check_is_left_to_a_thread(tmp_path: Path, kind: str) -> None:
     async with partition(tmp_path) as led:
         data = LONG_CHECKS[kind]()
-        check = check_produce(data, led, 12, NOW, ProducerChecks())
+        check = unguarded.check_produce(data, led, 12, NOW, ProducerChecks())
         assert callable(check)
         assert check()[0] == data
 
 
 async def test_only_few_records_are_compressed_on_the_loop(tmp_path: Path) -> None:
     async with partition(tmp_path, compression_type="zstd") as led:
-        assert not callable(check_produce(sent(), led, 12, NOW, ProducerChecks()))
+        assert not callable(unguarded.check_produce(sent(), led, 12, NOW, ProducerChecks()))
         large = build_batch([Record(0, NOW, None, bytes(50_000))], compression=Codec.GZIP)
-        assert callable(check_produce(large, led, 12, NOW, ProducerChecks()))
+        assert callable(unguarded.check_produce(large, led, 12, NOW, ProducerChecks()))
 
 
 @pytest.mark.parametrize("count", [3, 400])
@@ -99,9 +100,9 @@ async def test_good_batches_earn_a_connection_no_trust(tmp_path: Path, count: in
     async with partition(tmp_path) as led:
         checks, good = ProducerChecks(), sent((NOW,) * count)
         for _ in range(70):
-            checked(check_produce(good, led, 12, NOW, checks))
+            checked(unguarded.check_produce(good, led, 12, NOW, checks))
             with pytest.raises(ApiError, match="not valid"):
-                checked(check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
+                checked(unguarded.check_produce(changed(good, attributes=Codec.LZ4), led, 12, NOW, checks))
 
 
 async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
@@ -110,7 +111,7 @@ async def test_many_batches_of_one_request_end_its_turn(tmp_path: Path) -> None:
         data = build_batch([Record(0, NOW, b"k", b"v" * 100)] * 200, compression=Codec.GZIP)
         turn_over = []
         for _ in range(10):
-            assert not callable(check_produce(data, led, 12, NOW, checks))
+            assert not callable(unguarded.check_produce(data, led, 12, NOW, checks))
             turn_over.append(checks.is_turn_over)
         assert (turn_over[0], turn_over[-1]) == (False, True)
 

@@ -20,6 +20,7 @@ from sprawl.quorum.image import PartitionImage
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header
+from tests import unguarded
 from tests.storage.conftest import Disk, Faulty, disk_full
 
 
@@ -56,7 +57,7 @@ async def partition(
     """Led by node 1 in epoch 3."""
     async with Disk(tmp_path / "data").log(**configs) as log:
         clock = TestClock(now)
-        found = Partition(Replica(log, node_id=1, clock=clock, events=events), clock)
+        found = Partition(unguarded.replica(log, node_id=1, clock=clock, events=events), clock)
         found.lead(image(3, replicas, isr))
         yield found
 
@@ -373,7 +374,7 @@ async def woken(
     async with Disk(tmp_path / "data").log(**configs) as log:
         clock = TestClock()
         events = ReplicaEvents(unconfirmed=lease.waiting.append)
-        replica = Replica(log, node_id=1, clock=clock, surely_leading=lambda: lease.sure, events=events)
+        replica = unguarded.replica(log, node_id=1, clock=clock, surely_leading=lambda: lease.sure, events=events)
         led = Partition(replica, clock)
         led.lead(image(3, replicas, replicas))
         yield led, lease

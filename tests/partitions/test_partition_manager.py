@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ErrorCode
+from tests import unguarded
 from tests.storage.conftest import TOPIC_ID, Disk, config
 
 ORDERS = TopicImage("orders", TOPIC_ID, tuple(PartitionImage(i, 1, 0, 0, (1,), (1,)) for i in range(4)), internal=False)
@@ -30,7 +30,9 @@ async def test_several_logs_are_opened_at_once(tmp_path: Path, monkeypatch: pyte
             return await opened(*of)
 
         monkeypatch.setattr(logs, "open", open_together)
-        partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
+        partitions = unguarded.partition_manager(
+            1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
+        )
         async with asyncio.timeout(10):
             await partitions.start(IMAGE)
         assert {each.index for each in partitions if each.leading} == {0, 1, 2, 3}
@@ -46,7 +48,9 @@ async def test_other_tasks_have_their_turns_while_many_partitions_change_their_r
     moved = replace(ORDERS, partitions=tuple(PartitionImage(i, 2, 1, 1, replicas, replicas) for i in range(4)))
     after = replace(IMAGE, offset=8, topics={"orders": moved}, topics_by_id={TOPIC_ID: moved})
     async with disk.manager() as logs:
-        partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
+        partitions = unguarded.partition_manager(
+            1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
+        )
         await partitions.start(IMAGE)
         partitions.image_changed(IMAGE, after)
         led = set()
@@ -67,7 +71,9 @@ async def test_only_changed_partitions_of_a_topic_get_their_role_again(
     topic = replace(ORDERS, partitions=(*ORDERS.partitions[:2], changed, ORDERS.partitions[3]))
     after = replace(IMAGE, offset=8, topics={"orders": topic}, topics_by_id={TOPIC_ID: topic})
     async with disk.manager() as logs:
-        partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
+        partitions = unguarded.partition_manager(
+            1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
+        )
         await partitions.start(IMAGE)
         monkeypatch.setattr(Partition, "lead", lambda self, _: given.append(self.index))
         partitions.image_changed(IMAGE, after)
@@ -84,7 +90,9 @@ async def test_partitions_beyond_the_open_files_wait_and_are_no_damage(
     disk, free = Disk(tmp_path / "data"), False
     monkeypatch.setattr(type(disk.runtime.files), "may_open_many", lambda _: free)
     async with disk.manager() as logs:
-        partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
+        partitions = unguarded.partition_manager(
+            1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
+        )
         await partitions.start(IMAGE)
         refusal = partitions.why_not_here(TOPIC_ID, 0)
         assert refusal is not None

@@ -9,8 +9,8 @@ import pytest
 
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.rejected_batches import LATECOMERS, PATIENCE, RejectedBatches
-from sprawl.partitions.replica import Replica
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests import unguarded
 from tests.partitions.test_partition import TestClock, image, partition, send
 from tests.storage.conftest import Disk, append
 from tests.storage.test_producers import batch
@@ -98,7 +98,7 @@ async def test_a_partition_that_has_enough_replicas_again_takes_batches_in_their
 async def test_a_diskless_partition_may_have_dropped_a_batch_in_its_first_epoch(tmp_path: Path) -> None:
     async with Disk(tmp_path / "data").log(diskless_enable="true") as log:
         clock = TestClock(lambda: 0.0)
-        led = Partition(Replica(log, node_id=1, clock=clock), clock)
+        led = Partition(unguarded.replica(log, node_id=1, clock=clock), clock)
         append(log, producer_id=7, producer_epoch=0, base_sequence=0)
         led.lead(image(0))
         with pytest.raises(ApiError) as refused:

@@ -14,12 +14,12 @@ import pytest
 
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.repair import SegmentRepair
-from sprawl.partitions.replica import Replica
 from sprawl.partitions.replica_reader import ReplicaReader, without_aborted
 from sprawl.storage.reading import LogRead
 from sprawl.storage.scrubber import Scrubber, ScrubSettings
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import headers
+from tests import unguarded
 from tests.storage.conftest import Disk, append
 from tests.storage.test_compaction import compact
 from tests.storage.transaction_model import History, read_committed
@@ -60,7 +60,7 @@ async def opened(stack: AsyncExitStack, disk: Disk, configs: dict[str, str] = SM
     """Opens the partition and verifies its segments, so that damage is known."""
     log = await stack.enter_async_context(disk.log(**configs))
     await Scrubber(ScrubSettings(1000, 1e12), disk.runtime.clock, lambda: [log]).scrub(log)
-    return Partition(Replica(log, node_id=1, clock=disk.runtime.clock), disk.runtime.clock)
+    return Partition(unguarded.replica(log, node_id=1, clock=disk.runtime.clock), disk.runtime.clock)
 
 
 def harm(path: Path, how: Callable[[bytes], bytes]) -> None:

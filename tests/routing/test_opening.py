@@ -13,7 +13,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
-from sprawl.handlers.produce import ProduceHandlers
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.router import Router
@@ -29,6 +28,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tests.storage.conftest import TOPIC_ID, Disk, config
 
 NOW = 1_700_000_000_000
@@ -50,7 +50,7 @@ class Node:
         self.opened: list[int] = []
         self.image = EMPTY
         router = Router(1, partitions, lambda: self.image, may_lag=lambda: True)
-        self._producing = ProduceHandlers(router, AllowAll(), lambda: NOW)
+        self._producing = unguarded.produce_handlers(router, AllowAll(), lambda: NOW)
         self._offsets = LogOffsetHandlers(router, AllowAll())
 
     def learn_of_topic(self) -> None:
@@ -85,7 +85,9 @@ class Node:
 async def new_topic(path: Path, monkeypatch: pytest.MonkeyPatch, *, is_known: bool = True) -> AsyncIterator[Node]:
     disk = Disk(path / "data")
     async with disk.manager() as logs, asyncio.timeout(60):
-        partitions = PartitionManager(1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset())
+        partitions = unguarded.partition_manager(
+            1, logs, disk.runtime.clock, lambda image, topic: config(), frozenset()
+        )
         node, open_log = Node(partitions), logs.open
 
         async def open_when_free(topic_id: UUID, name: str, index: int, settings: Any) -> Any:

@@ -7,7 +7,6 @@ from collections.abc import Callable
 from typing import Any
 from uuid import UUID
 
-from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.handlers.share_groups import ShareStateHandlers
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import ANONYMOUS, AllowAll
@@ -19,6 +18,7 @@ from sprawl.wire.client import NotConnectedError
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
+from tests import unguarded
 from tests.groups.fakes import FakeClock, FakeLog, settle
 
 TOPIC = UUID(int=1000)
@@ -45,7 +45,7 @@ class ShareStates:
         self.latency: Callable[[], float] = lambda: 0.0
         """Returns the seconds until an answer arrives."""
         clock = FakeClock()
-        self.led = LedPartitions(
+        self.led = unguarded.led_partitions(
             chosen.topic, self.log, lambda journal: ShareStateShard(journal, clock.wall_ms), lambda: 1
         )
         self.coordinator = ShareStateCoordinator(self.led, lambda: self.image, chosen.write_timeout_ms)

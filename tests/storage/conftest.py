@@ -20,6 +20,7 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager, StorageSettings
 from sprawl_protocol.records import Record, build_batch, headers, records_of
+from tests import unguarded
 
 TOPIC_ID = UUID(int=42)
 SETTINGS = StorageSettings(
@@ -50,6 +51,7 @@ class Disk:
     @asynccontextmanager
     async def manager(self, settings: StorageSettings = SETTINGS) -> AsyncIterator[PausedLogManager]:
         manager = PausedLogManager(self.runtime, str(self.path), settings)
+        manager.retention.limit(unguarded.retention_limits(lambda: settings.producer_expiration_ms))
         await manager.start()
         try:
             yield manager

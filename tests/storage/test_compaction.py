@@ -14,12 +14,13 @@ import pytest
 
 from sprawl.runtime.real import RealRuntime
 from sprawl.storage import cleaner
-from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.large_batches import look_inside
 from sprawl.storage.log import Log
 from sprawl.storage.manager import StorageSettings
 from sprawl_protocol.compression import Codec, TooLargeError
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, records_of
+from tests import unguarded
 from tests.storage.conftest import SETTINGS, Disk, written
 from tests.storage.transaction_model import marker
 
@@ -67,7 +68,7 @@ async def compact(log: Log, settings: CleanerSettings = QUICK) -> bool:
     """Everything but the active segment."""
     await log.make_stable()
     log.transactions_replicated(log.durable_offset)
-    worker = Cleaner(lambda: settings, RUNTIME, lambda: [log], lambda _: log.durable_offset)
+    worker = unguarded.cleaner(lambda: settings, RUNTIME, lambda: [log], lambda _: log.durable_offset)
     work = due(log, log.last_stable_offset(log.durable_offset), log._clock.wall_ms())
     return work is not None and await worker.clean(work)
 

@@ -13,11 +13,12 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Runtime
-from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.segment_replacement import SegmentReplacement
 from sprawl_protocol.records import Record, build_batch, headers, records_of
+from tests import unguarded
 from tests.storage.test_truncation_crashes import at_every_step
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
@@ -59,7 +60,7 @@ def put(log: Log, book: Book, count: int) -> None:
 
 
 async def compact(runtime: Runtime, log: Log) -> None:
-    cleaner = Cleaner(lambda: CLEANING, runtime, lambda: [log], lambda _: log.durable_offset)
+    cleaner = unguarded.cleaner(lambda: CLEANING, runtime, lambda: [log], lambda _: log.durable_offset)
     work = due(log, log.durable_offset, runtime.clock.wall_ms())
     assert work is None or await cleaner.clean(work)
 

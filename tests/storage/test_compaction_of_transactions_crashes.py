@@ -13,10 +13,11 @@ from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Runtime
-from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.records import headers
+from tests import unguarded
 from tests.storage.test_truncation_crashes import at_every_step
 from tests.storage.transaction_model import History, Seen, check_compacted, read_committed, visible
 from tools.simulated_runtime import SimulatedNode, Simulation
@@ -75,7 +76,7 @@ async def compact(runtime: Runtime, log: Log) -> int:
     """Returns the last stable offset."""
     await log.make_stable()
     log.transactions_replicated(log.durable_offset)
-    cleaner = Cleaner(lambda: CLEANING, runtime, lambda: [log], lambda _: log.durable_offset)
+    cleaner = unguarded.cleaner(lambda: CLEANING, runtime, lambda: [log], lambda _: log.durable_offset)
     stable = log.last_stable_offset(log.durable_offset)
     work = due(log, stable, runtime.clock.wall_ms())
     assert work is None or await cleaner.clean(work)

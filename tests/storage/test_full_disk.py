@@ -11,6 +11,7 @@ from sprawl.runtime import Runtime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError
+from tests import unguarded
 from tests.storage.conftest import TOPIC_ID, append, config
 from tools.simulated_runtime import SimulatedNode, Simulation
 
@@ -31,6 +32,7 @@ def tell(*stories: Story) -> None:
 
         async def run(runtime: Runtime, story: Story) -> None:
             manager = LogManager(runtime, "/data", SETTINGS)
+            manager.retention.limit(unguarded.retention_limits(lambda: SETTINGS.producer_expiration_ms))
             await manager.start()
             await story(manager, node)
             await manager.close()

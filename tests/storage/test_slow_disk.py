@@ -7,6 +7,7 @@ import pytest
 
 from sprawl.storage.manager import LogManager
 from sprawl_protocol.errors import ApiError
+from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
 from tests.storage.test_write_ahead import machine
 
@@ -41,6 +42,7 @@ def test_new_segment_does_not_wait_for_the_disk_but_its_records_do(machine):
 def test_busy_log_gets_checkpoints_and_does_not_hold_up_retention(machine):
     async def story():
         manager = LogManager(machine.node.runtime, "/data", replace(SETTINGS, retention_check_ms=1000))
+        manager.retention.limit(unguarded.retention_limits(lambda: SETTINGS.producer_expiration_ms))
         await manager.start()
         busy = await manager.open(TOPIC_ID, "orders", 0, config(sprawl_durability="fsync", retention_ms="-1"))
         quiet = await manager.open(TOPIC_ID, "orders", 1, config(retention_ms="1000"))

@@ -11,6 +11,7 @@ from sprawl.storage.log import Log
 from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.producers import ProducerStates
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests import unguarded
 from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, eventually, offsets, written
 
 
@@ -96,7 +97,7 @@ async def test_truncation_below_local_start_keeps_tiered_segments(disk: Disk) ->
 
 
 def tiered(until: int) -> RetentionLimits:
-    return RetentionLimits(lambda: SETTINGS.producer_expiration_ms, tiered_until=lambda log: until)
+    return unguarded.retention_limits(lambda: SETTINGS.producer_expiration_ms, tiered_until=lambda log: until)
 
 
 async def test_local_retention_deletes_only_tiered_segments(disk: Disk) -> None:
@@ -173,7 +174,9 @@ async def test_retention_waits_a_day_for_the_table_of_a_topic(disk: Disk) -> Non
         log = await manager.open(TOPIC_ID, "orders", 0, config(retention_ms="1000"))
         await fill(log)
         expired = log.segments[0].newest_ms + 1001
-        manager.retention.limit(RetentionLimits(lambda: SETTINGS.producer_expiration_ms, unwritten=lambda log: 5))
+        manager.retention.limit(
+            unguarded.retention_limits(lambda: SETTINGS.producer_expiration_ms, unwritten=lambda log: 5)
+        )
         await manager.retention.apply(log, expired)
         assert log.log_start_offset == 4, "the table lacks the second record of this segment"
         await manager.retention.apply(log, expired + 86_400_000)

@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.objects.errors import AccessDenied
 from sprawl.runtime import Runtime
-from sprawl.tiers.archiver import Archiver, ArchiverDependencies
+from sprawl.tiers.archiver import Archiver
 from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
@@ -22,6 +22,7 @@ from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.uploads import Uploads
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tests.tiers.tiered_partition import KEY, TieredPartition, tiered
 from tools.simulate.objects import Bucket
 from tools.simulated_runtime import Simulation
@@ -51,7 +52,7 @@ def archiver_of(
     tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
 ) -> Archiver:
     bucket = TierBucket("cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms)
-    dependencies = ArchiverDependencies(
+    dependencies = unguarded.archiver_dependencies(
         bucket,
         Uploads(bucket, lambda _: (1, {}), 700),
         cast(TierSegmentRepair, SimpleNamespace(due=lambda key: False)),

@@ -14,17 +14,15 @@ from uuid import UUID
 from sprawl.config.topics import TopicConfig
 from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
-from sprawl.partitions.replica import Replica
 from sprawl.partitions.unified_log import Beginning
 from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Runtime
-from sprawl.storage.cleaner import Cleaner, CleanerSettings, due
+from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
-from sprawl.tiers.compacting import TierCompaction
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
@@ -32,6 +30,7 @@ from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.uploads import Uploads
 from sprawl_protocol.records import headers
+from tests import unguarded
 from tests.storage.transaction_model import Seen, visible
 from tools.simulate.objects import Bucket, InMemory
 
@@ -70,7 +69,7 @@ class TieredPartition:
         self.uploads = Uploads(self.in_tier, lambda _: (1, {}), 700)
         self.cache = ChunkCache(runtime, "/cache", 1 << 20)
         self.fetching = TierFetching(self.store, self.cache, runtime, counters)
-        self.compaction = TierCompaction(lambda: CLEANING, self.store, self.uploads, runtime)
+        self.compaction = unguarded.tier_compaction(lambda: CLEANING, self.store, self.uploads, runtime)
         self.written: list[bytes] = []
         self._runtime = runtime
         timeouts = ReadTimeouts(5.0, 5.0)
@@ -121,7 +120,9 @@ class TieredPartition:
                 return
 
     async def compact_disk(self) -> None:
-        cleaner = Cleaner(lambda: CLEANING, self._runtime, lambda: [self.log], lambda _: self.partition.high_watermark)
+        cleaner = unguarded.cleaner(
+            lambda: CLEANING, self._runtime, lambda: [self.log], lambda _: self.partition.high_watermark
+        )
         work = due(self.log, self.partition.last_stable_offset, self._runtime.clock.wall_ms())
         assert work is None or await cleaner.clean(work)
 
@@ -150,7 +151,7 @@ async def tiered(runtime: Runtime, bucket: Bucket, **configs: str) -> AsyncItera
     named = {name.replace("_", "."): value for name, value in configs.items()}
     asked = {"remote.storage.enable": "true", "sprawl.durability": "disk", "internal.segment.bytes": "1500", **named}
     log = await manager.open(TOPIC, "orders", 0, TopicConfig.of(asked))
-    partition = Partition(Replica(log, node_id=1, clock=runtime.clock), runtime.clock)
+    partition = Partition(unguarded.replica(log, node_id=1, clock=runtime.clock), runtime.clock)
     partition.lead(PartitionImage(0, 1, EPOCH, 0, (1,), (1,)))
     found = TieredPartition(runtime, partition, bucket)
     await found.cache.start()

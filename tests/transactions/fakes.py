@@ -9,7 +9,6 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import MarkerSender
@@ -32,6 +31,7 @@ from sprawl_protocol.messages import (
     WriteTxnMarkersRequest,
     WriteTxnMarkersResponse,
 )
+from tests import unguarded
 from tests.groups.fakes import FakeClock, FakeLog, settle
 
 ID = "id"
@@ -106,7 +106,7 @@ class TransactionCoordinating:
         self.clock_in_doubt = False
         self.last_id = 100
         self.sender = MarkerSender(lambda: self.image, self.leaders, settings.marker_retry_ms)
-        self.led = LedPartitions(
+        self.led = unguarded.led_partitions(
             settings.topic,
             self.log,
             lambda journal: TransactionShard(journal, self.clock.wall_ms, self._take_id, self.sender, 0.05),

@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.config.topics import Durability, TopicConfig
 from sprawl.runtime import Runtime
 from sprawl.storage.log import Log, LogEvents
+from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import Record, build_batch, headers
@@ -89,6 +90,14 @@ class StorageStage:
         self.models = models
         self.logs: dict[UUID, Log] = {}
         self.manager = LogManager(runtime, ROOT, _SETTINGS, power_failed=power_failed)
+        self.manager.retention.limit(
+            RetentionLimits(
+                producer_expiration_ms=lambda: _SETTINGS.producer_expiration_ms,
+                high_watermark_of=lambda log: log.durable_offset,
+                tiered_until=lambda log: 0,
+                unwritten=lambda log: None,
+            )
+        )
         self.rng = Random(f"records {variant.seed} {models[ORDERS].end}")
 
     @property

@@ -1,0 +1,41 @@
+"""Builds parts of a node with their safety checks answered as in a healthy node that is alone.
+
+The product's constructors have no such defaults. A test of a check passes its own answer by name.
+"""
+
+from functools import partial
+
+from sprawl.coordinators.led_partitions import LedPartitions
+from sprawl.coordinators.topic import CoordinatorNode
+from sprawl.handlers.produce import ProduceHandlers
+from sprawl.handlers.topics import TopicHandlers
+from sprawl.partitions import append
+from sprawl.partitions.manager import PartitionManager
+from sprawl.partitions.replica import Replica
+from sprawl.storage.cleaner import Cleaner
+from sprawl.storage.log_retention import RetentionLimits
+from sprawl.tiers.archiver import ArchiverDependencies
+from sprawl.tiers.compacting import TierCompaction
+
+
+def _nothing(*_):
+    return None
+
+
+async def _may_grow(topic, count):
+    return None
+
+
+replica = partial(Replica, surely_leading=lambda: True)
+partition_manager = partial(PartitionManager, surely_leading=lambda: True)
+led_partitions = partial(LedPartitions, clock_in_doubt=lambda: False)
+coordinator_node = partial(CoordinatorNode, clock_in_doubt=lambda: False)
+produce_handlers = partial(ProduceHandlers, guard=None, settings_of=_nothing, check_schemas=_nothing)
+check_produce = partial(append.check_produce, settings_of=_nothing)
+topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
+cleaner = partial(Cleaner, unwritten=_nothing)
+tier_compaction = partial(TierCompaction, unwritten=_nothing)
+archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing)
+retention_limits = partial(
+    RetentionLimits, high_watermark_of=lambda log: log.durable_offset, tiered_until=lambda log: 0, unwritten=_nothing
+)
