@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 from pyarrow import parquet
 
-from sprawl.handlers.deleted_topics import PURGE_TOPIC
+from sprawl.contract.deleted_topics import PURGE_TOPIC
 from sprawl.tiers import cache
 from sprawl.wire.client import ClientError
 from sprawl_protocol.messages import (

@@ -6,8 +6,9 @@ import asyncio
 
 import pytest
 
-from sprawl.handlers.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
-from sprawl.handlers.forwarder import ask_controller
+from sprawl.calls.node_calls import CallUser
+from sprawl.contract.calls import NodeCall
+from sprawl.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
 from sprawl.links.changes import linked_topic
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.security.access import ANONYMOUS
@@ -20,10 +21,12 @@ from tools.simulate.links import log_bounds
 KEEPING = {"sprawl.deleted.topic.retention.ms": "86400000"}
 
 
-async def order(pair: Pair, method: str, **fields):
+async def order(pair: Pair, method: NodeCall, **fields):
     member = pair.copy.up[0]
-    controller = member.node.services.metadata.controller_client
-    return await member.machine.run(ask_controller(controller, ANONYMOUS, "client", method, topic=TOPIC, **fields))
+    calls = member.node.services.metadata.calls
+    return await member.machine.run(
+        calls.ask_controller(method, UndeleteQuery(topic=TOPIC, **fields), CallUser(ANONYMOUS))
+    )
 
 
 def image(pair: Pair):

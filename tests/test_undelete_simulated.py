@@ -7,9 +7,10 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.calls.node_calls import CallUser
+from sprawl.contract.calls import NodeCall
+from sprawl.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
 from sprawl.diskless import partitions as diskless_partitions
-from sprawl.handlers.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC
-from sprawl.handlers.forwarder import ask_controller
 from sprawl.quorum import brokers
 from sprawl.quorum.deleted_topics import deleted_topics
 from sprawl.quorum.delta import apply
@@ -25,10 +26,12 @@ PLAIN = {"remote.storage.enable": "false"}
 DISKLESS = {"diskless.enable": "true", "internal.segment.bytes": "100000"}
 
 
-async def order(world: TieredWorld, method: str, topic: str = TOPIC, **fields):
+async def order(world: TieredWorld, method: NodeCall, topic: str = TOPIC, **fields):
     member = world.cluster.up[0]
-    controller = member.node.services.metadata.controller_client
-    return await member.machine.run(ask_controller(controller, ANONYMOUS, "client", method, topic=topic, **fields))
+    calls = member.node.services.metadata.calls
+    return await member.machine.run(
+        calls.ask_controller(method, UndeleteQuery(topic=topic, **fields), CallUser(ANONYMOUS))
+    )
 
 
 async def fill(world: TieredWorld, replicas: int, settings: dict[str, str]) -> None:
@@ -76,7 +79,7 @@ def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanw
             await order(world, UNDELETE_TOPIC)
         holder.start()
         await asyncio.sleep(10)
-        assert [topic["copies"] for topic in (await order(world, LIST_DELETED))["topics"]] == [[[holder.node_id]]]
+        assert [topic.copies for topic in (await order(world, LIST_DELETED)).topics] == [[[holder.node_id]]]
         await order(world, UNDELETE_TOPIC)
         await world.read_back()
 
@@ -179,7 +182,7 @@ def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
         late.start()
         quorum = world.cluster.members[1].node.services.quorum
         await world.until(lambda: len(quorum.image.topics[TOPIC].partitions[0].isr) == 3)
-        await order(world, UNDELETE_TOPIC, swapped["replaced"], new_name="meanwhile")
+        await order(world, UNDELETE_TOPIC, str(swapped.replaced), new_name="meanwhile")
         until = max(newer.acknowledged.values()) + 1
         check(0, newer, await read_whole(world.operator.links, 0, until, topic="meanwhile"))
         await world.read_back()

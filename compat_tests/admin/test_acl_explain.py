@@ -11,10 +11,11 @@ from typing import Final
 import pytest
 
 from sprawl.admin.session import Session, Target, run
+from sprawl.contract.topics import NewTopic
 from sprawl.operations.acl_reasons import explain, questions
 from sprawl.operations.acls import THE_CLUSTER, Rule, What, create_acls, delete_acls, operation_named
 from sprawl.operations.seeking import seek
-from sprawl.operations.topics import NewTopic, create_topic
+from sprawl.operations.topics import create_topic
 from sprawl.security.access import Operation, ResourceType
 from sprawl.security.acl import Pattern, Permission
 from sprawl_protocol.errors import ErrorCode

@@ -6,13 +6,14 @@ Quick and silent: a cluster that does not answer within a second completes to no
 from __future__ import annotations
 
 import io
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import redirect_stderr
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import typer
 
 from sprawl.admin.options import target
+from sprawl.admin.output import all_cells
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.admin.which_cluster import typed_address
@@ -25,7 +26,7 @@ from sprawl.operations.users import list_users
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-Rows = list[dict[str, Any]]
+Rows = Sequence[object]
 
 _REQUEST_TIMEOUT: Final = 1.0
 
@@ -91,5 +92,5 @@ def _target() -> Target | None:
 
 def _beginning_with(incomplete: str, rows: Rows) -> list[str]:
     """Returns the names of the rows, which are their first values."""
-    names = [str(next(iter(row.values()))) for row in rows]
+    names = [str(next(iter(all_cells(row).values()))) for row in rows]
     return [name for name in names if name.startswith(incomplete)]

@@ -17,13 +17,14 @@ from typing import Any, Final
 from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, look_into
 from sprawl.admin.session import Session
 from sprawl.client.topic_client import Leader, TopicClient, fetch_of
+from sprawl.contract.topics import NewTopic
 from sprawl.groups.records import TOPIC, OffsetRecord, decode
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.groups import committed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, PatientQueries, leaders_of, offsets_at
 from sprawl.operations.seeking import seek
-from sprawl.operations.topics import NewTopic, create_topic, trim
+from sprawl.operations.topics import create_topic, trim
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers, read_header, records_of

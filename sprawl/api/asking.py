@@ -24,12 +24,13 @@ from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import NoQuery
+from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import BACKUP, DELIVERIES, LOAD, SEGMENTS, TRAFFIC, WAITING
+from sprawl.handlers.local_queries import BACKUP, DELIVERIES, LOAD, TRAFFIC, WAITING
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
 from sprawl.operations.backup import NO_BACKUP, backup_row
@@ -241,12 +242,12 @@ class ClusterClient:
         in_order = itertools.chain(*answers)
         return sorted(in_order, key=lambda row: (row["topic"], row["partition"], row["offset"])), silent
 
-    async def segments(self, caller: Caller, topic: str, partition: int) -> Any:
+    async def segments(self, caller: Caller, topic: str, partition: int) -> list[LocatedSegment]:
         """Asks the leader of the partition. Raises `ApiError`, `ClientError`."""
         leader = self._forwarder.leader_of(topic, UUID(int=0), partition)
         if leader < 0:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader now: try again")
-        return await self._ask_node(leader, caller, SEGMENTS, topic=topic, partition=partition)
+        return await self.calls.ask_node(leader, SEGMENTS, SegmentsQuery(topic, partition), caller)
 
     async def _ask_node(
         self, node: int, caller: Caller, method: str, *, timeout: float = _TIMEOUT, **arguments: Any

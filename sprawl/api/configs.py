@@ -2,62 +2,61 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-from typing import Any, Final
+from typing import Annotated
 
-from sprawl.api.declarations import ApiCall, HttpOperation, HttpRoutes
-from sprawl.api.shapes import array, boolean, nullable, obj, settings, text
+from sprawl.api.declarations import ApiCall, HttpRoutes, PathNumber, route
+from sprawl.contract.configs import SETTING_SOURCES, SettingDetails
+from sprawl.contract.fields import Spec
 from sprawl.operations.configs import alter_settings, settings_of
 
-_SOURCES: Final = {
-    1: "topic",
-    2: "broker",
-    3: "cluster",
-    4: "file",
-    5: "default",
-    6: "logger",
-    8: "group",
-}
-"""Kafka's numbers for the sources of a value."""
-
-CONFIG = obj(
-    {
-        "name": text("Kafka's name of the setting."),
-        "value": nullable("string", "null: sensitive, or not set."),
-        "source": text("Source of the value.", enum=[*_SOURCES.values(), "unknown"]),
-        "read_only": boolean(),
-        "sensitive": boolean(),
-    }
-)
-CHANGES = settings("New values by name; null restores the default. Other settings stay.", minProperties=1)
+Changes = Annotated[
+    dict[str, str | None], "New values by name; null restores the default. Other settings stay.", Spec(1)
+]
 
 
 class ConfigRoutes(HttpRoutes):
-    def operations(self) -> list[HttpOperation]:
-        """Returns two operations for each kind of resource, which is the name of the parameter in their path."""
-        routes = []
-        for kind in ("topic", "broker", "group"):
-            path, what = f"/v1/{kind}s/{{{kind}}}/configs", kind.capitalize()
-            summary = f"All settings of a {kind}, including defaults."
-            read = HttpOperation("GET", path, f"describe{what}Configs", summary, self._describe, array(CONFIG))
-            change = HttpOperation("PATCH", path, f"alter{what}Configs", f"Change settings of a {kind}.", self._alter)
-            routes += [replace(read, problems=(404,)), replace(change, body=CHANGES, problems=(404, 422))]
-        return routes
+    @route("GET", "/v1/topics/{topic}/configs", problems=(404,))
+    async def describe_topic_configs(self, call: ApiCall, topic: str) -> list[SettingDetails]:
+        """All settings of a topic, including defaults."""
+        return await self._describe(call, "topic", topic)
 
-    async def _describe(self, call: ApiCall) -> list[dict[str, Any]]:
-        ((kind, name),) = call.path.items()
+    @route("PATCH", "/v1/topics/{topic}/configs", problems=(404, 422))
+    async def alter_topic_configs(self, call: ApiCall, topic: str, body: Changes) -> None:
+        """Change settings of a topic."""
+        await self._alter(call, "topic", topic, body)
+
+    @route("GET", "/v1/brokers/{broker}/configs", problems=(404,))
+    async def describe_broker_configs(self, call: ApiCall, broker: PathNumber) -> list[SettingDetails]:
+        """All settings of a broker, including defaults."""
+        return await self._describe(call, "broker", str(broker))
+
+    @route("PATCH", "/v1/brokers/{broker}/configs", problems=(404, 422))
+    async def alter_broker_configs(self, call: ApiCall, broker: PathNumber, body: Changes) -> None:
+        """Change settings of a broker."""
+        await self._alter(call, "broker", str(broker), body)
+
+    @route("GET", "/v1/groups/{group}/configs", problems=(404,))
+    async def describe_group_configs(self, call: ApiCall, group: str) -> list[SettingDetails]:
+        """All settings of a group, including defaults."""
+        return await self._describe(call, "group", group)
+
+    @route("PATCH", "/v1/groups/{group}/configs", problems=(404, 422))
+    async def alter_group_configs(self, call: ApiCall, group: str, body: Changes) -> None:
+        """Change settings of a group."""
+        await self._alter(call, "group", group, body)
+
+    async def _describe(self, call: ApiCall, kind: str, name: str) -> list[SettingDetails]:
         return [
-            {
-                "name": setting.name,
-                "value": None if setting.is_sensitive else setting.value,
-                "source": _SOURCES.get(setting.config_source, "unknown"),
-                "read_only": setting.read_only,
-                "sensitive": setting.is_sensitive,
-            }
-            for setting in await settings_of(self._cluster.of(call.caller), kind, str(name))
+            SettingDetails(
+                name=setting.name,
+                value=None if setting.is_sensitive else setting.value,
+                source=SETTING_SOURCES.get(setting.config_source, "unknown"),
+                read_only=setting.read_only,
+                sensitive=setting.is_sensitive,
+            )
+            for setting in await settings_of(self._cluster.of(call.caller), kind, name)
         ]
 
-    async def _alter(self, call: ApiCall) -> None:
-        ((kind, name),) = call.path.items()
+    async def _alter(self, call: ApiCall, kind: str, name: str, changes: Changes) -> None:
         # Also those of a stopped broker, which take effect with its next start.
-        await alter_settings(self._cluster.of(call.caller), kind, str(name), call.body, only_check=False, anywhere=True)
+        await alter_settings(self._cluster.of(call.caller), kind, name, changes, only_check=False, anywhere=True)

@@ -9,6 +9,7 @@ from sprawl import __version__
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
 from sprawl.api.shapes import array, integer, obj, text
+from sprawl.contract.topics import StoreUse
 from sprawl.reporting.logs import newest_lines, redacted
 from sprawl.security.access import Operation
 
@@ -19,15 +20,6 @@ NODE = obj(
         "version": text("Version of Sprawl."),
         "python": text(),
         "system": text("Name, release and architecture of the operating system."),
-    }
-)
-STORE = obj(
-    {
-        "unstored_bytes": integer("New records of diskless topics that wait for the object store."),
-        "waiting_ms": integer("Time for which the oldest of them has waited."),
-        "journal_objects": integer("Objects with records that are not in segments yet."),
-        "writes_per_month": integer("Puts, copies and lists in 30 days, at the average rate since the node's start."),
-        "reads_per_month": integer("Gets in 30 days, at the same rate."),
     }
 )
 
@@ -53,8 +45,8 @@ class NodeRoutes(HttpRoutes):
         lines = newest_lines()
         return await self._cluster.runtime.in_thread(lambda: [redacted(line) for line in lines])
 
-    @route("GET", "/v1/node/store", STORE, problems=(404,))
-    async def describe_store_use(self, call: ApiCall) -> dict[str, int]:
+    @route("GET", "/v1/node/store", problems=(404,))
+    async def describe_store_use(self, call: ApiCall) -> StoreUse:
         """What the node that answers has waiting for the object store, and its requests per month."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         tiering = self._cluster.services.tiers.service

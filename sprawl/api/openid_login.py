@@ -60,19 +60,21 @@ class OpenIdLogin:
         cookie = self._logins.login_cookie(headers, state, _LOGIN_MS // 1000)
         return ("Location", url), ("Set-Cookie", cookie), *_PRIVATE
 
-    async def end(self, headers: Mapping[str, str], answer: Mapping[str, str], client_host: str) -> Headers:
+    async def end(
+        self, headers: Mapping[str, str], client_host: str, *, code: str, echoed_state: str, error: str, issuer: str
+    ) -> Headers:
         """Takes the provider's answer. Returns the headers that lead to the console, with a session or a reason."""
         state = self._logins.login_state(headers)
-        if not state or not hmac.compare_digest(state.encode(), answer["state"].encode()) or self._is_old(state):
+        if not state or not hmac.compare_digest(state.encode(), echoed_state.encode()) or self._is_old(state):
             return self._back(headers, "expired")
-        if answer["iss"] not in ("", self._provider.rules.issuer):  # RFC 9207
+        if issuer not in ("", self._provider.rules.issuer):  # RFC 9207
             return self._back(headers, "refused")
-        if answer["error"] or not answer["code"]:
-            log.info("login with %s ended: %r", self._provider.rules.issuer, answer["error"][:100])
+        if error or not code:
+            log.info("login with %s ended: %r", self._provider.rules.issuer, error[:100])
             return self._back(headers, "refused")
         try:
             person = await self._provider.user_of(
-                answer["code"],
+                code,
                 self._redirect_url(headers),
                 self._derived("nonce", state),
                 self._derived("verifier", state),

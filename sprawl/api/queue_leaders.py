@@ -16,12 +16,12 @@ from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import CLIENT_ID, Caller
 from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.handlers.share_fetch import EXACT, by_topic
-from sprawl.handlers.share_receipts import ACKNOWLEDGE_RECEIPTS, ReceivedRecords, RecordRefusal
 from sprawl.quorum.image import TopicIdPartition, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import resting
+from sprawl.share.receipt_handler import ACKNOWLEDGE_RECEIPTS, ReceivedRecords, RecordRefusal
 from sprawl.share.receipts import MEMBER_BYTES, Receipt, member_id_of
 from sprawl.share.record_states import AcknowledgeType
 from sprawl.share.share_sessions import SESSIONLESS

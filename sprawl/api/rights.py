@@ -2,51 +2,36 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Annotated
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, Parameter, route
-from sprawl.api.shapes import array, boolean, obj, text
-from sprawl.security.access import CLUSTER, OPERATIONS_ON, Operation, Resource, ResourceType, group, topic, word
+from msgspec import UNSET
 
-_ALLOWED: Final = array(text(), "Operations by Kafka's names, such as `alter-configs`.")
-RIGHTS: Final = obj(
-    {
-        "cluster": _ALLOWED,
-        "create_topics": boolean("True: topics of some names."),
-        "write_topics": boolean("True: at least one topic."),
-        "sees_all_topics": boolean("False: lists of topics and schemas leave some out, if there are any."),
-        "sees_all_groups": boolean("False: lists of groups leave some out, if there are any."),
-    },
-    {"topic": _ALLOWED, "group": _ALLOWED},
-)
+from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.contract.access import CallerRights
+from sprawl.contract.fields import Spec
+from sprawl.security.access import CLUSTER, OPERATIONS_ON, Operation, Resource, ResourceType, word
 
 
 class RightsRoutes(HttpRoutes):
-    @route(
-        "GET",
-        "/v1/rights",
-        RIGHTS,
-        query=(
-            Parameter("topic", text(maxLength=249), "Also the operations on this topic.", ""),
-            Parameter("group", text(maxLength=32_767), "Also the operations on this group.", ""),
-        ),
-    )
-    async def describe_rights(self, call: ApiCall) -> dict[str, Any]:
+    @route("GET", "/v1/rights")
+    async def describe_rights(
+        self,
+        call: ApiCall,
+        topic: Annotated[str, "Also the operations on this topic.", Spec(maximum=249)] = "",
+        group: Annotated[str, "Also the operations on this group.", Spec(maximum=32_767)] = "",
+    ) -> CallerRights:
         """Permissions of the caller. Denials are not audited."""
         authorizer, caller = self._cluster.authorizer, call.caller
-        rights: dict[str, Any] = {
-            "cluster": self._allowed(call, CLUSTER),
-            "create_topics": authorizer.authorize(caller, Operation.CREATE, CLUSTER, quiet=True)
+        return CallerRights(
+            cluster=self._allowed(call, CLUSTER),
+            create_topics=authorizer.authorize(caller, Operation.CREATE, CLUSTER, quiet=True)
             or authorizer.authorize_any(caller, Operation.CREATE, ResourceType.TOPIC),
-            "write_topics": authorizer.authorize_any(caller, Operation.WRITE, ResourceType.TOPIC),
-            "sees_all_topics": self._sees_all(call, ResourceType.TOPIC),
-            "sees_all_groups": self._sees_all(call, ResourceType.GROUP),
-        }
-        if call.query["topic"]:
-            rights["topic"] = self._allowed(call, topic(call.query["topic"]))
-        if call.query["group"]:
-            rights["group"] = self._allowed(call, group(call.query["group"]))
-        return rights
+            write_topics=authorizer.authorize_any(caller, Operation.WRITE, ResourceType.TOPIC),
+            sees_all_topics=self._sees_all(call, ResourceType.TOPIC),
+            sees_all_groups=self._sees_all(call, ResourceType.GROUP),
+            topic=self._allowed(call, Resource(ResourceType.TOPIC, topic)) if topic else UNSET,
+            group=self._allowed(call, Resource(ResourceType.GROUP, group)) if group else UNSET,
+        )
 
     def _allowed(self, call: ApiCall, resource: Resource) -> list[str]:
         may = self._cluster.authorizer.authorize

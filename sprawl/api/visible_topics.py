@@ -11,6 +11,7 @@ from dataclasses import dataclass
 
 from sprawl.api.declarations import Caller
 from sprawl.api.problems import problem_of
+from sprawl.contract.topics import TopicSelection
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, ResourceType, Scope, topic
@@ -25,7 +26,7 @@ class TopicHealth:
     under_replicated: int
     """Partitions with replicas out of sync."""
 
-    def is_wanted(self, search: str, only: str) -> bool:
+    def is_wanted(self, search: str, only: TopicSelection) -> bool:
         """Takes the parameters of a list of topics."""
         fits = {"all": True, "own": not self.topic.is_own, "unhealthy": self.leaderless or self.under_replicated}
         return bool(fits[only]) and search.lower() in self.topic.name.lower()

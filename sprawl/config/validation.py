@@ -8,8 +8,6 @@ from typing import Final, NamedTuple
 from sprawl.config.definitions import Allowed
 
 _JAVA_PACKAGE: Final = "io.confluent.kafka.serializers.subject."
-REFUSALS: Final = "schema-refusals"
-"""The request that asks a node why it has refused records of a topic."""
 SWITCHES: Final = (
     "confluent.key.schema.validation",
     "confluent.value.schema.validation",

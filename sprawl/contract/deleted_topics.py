@@ -7,14 +7,16 @@ from uuid import UUID
 
 from msgspec import UNSET, Struct
 
+from sprawl.contract.calls import CONTROLLER, NodeCall, NoQuery
 from sprawl.contract.fields import Omittable, OnlyPlan, Spec
+from sprawl.contract.topics import OneTopic, TopicId
 
 DELETED_TOPICS: Final = "/v1/deleted-topics"
 
 
 class FormerTopic(Struct):
     name: str
-    id: Annotated[UUID, "Topic id, a UUID."]
+    id: TopicId
     partitions: int
     deleted: Annotated[int, "Time of the deletion: milliseconds since 1970."]
 
@@ -38,3 +40,43 @@ class UndeleteOptions(Struct, omit_defaults=True):
 class UndeletedTopic(FormerTopic):
     warnings: Annotated[list[str], "What is left to do."]
     replaced: Annotated[Omittable[UUID], "Id of the topic that is deleted in exchange."] = UNSET
+
+
+class KeptTopics(Struct):
+    topics: list[KeptTopic]
+    silent: list[int]
+
+
+class UndeleteQuery(OneTopic):
+    new_name: str | None = None
+    plan: bool = False
+    replace: bool | None = None
+
+
+class KeptLogsQuery(Struct):
+    offset: int
+    """The node answers once it has applied the metadata up to this offset."""
+    topic_id: UUID | None
+    """None: all topics."""
+
+
+class KeptLog(Struct, frozen=True):
+    """Describes a log of a deleted topic. Nodes also store it beside the log."""
+
+    topic_id: UUID
+    partition: int
+    last_epoch: int
+    end_offset: int
+    size_bytes: int
+
+    @property
+    def end(self) -> tuple[int, int]:
+        """Is greater for a log with newer records."""
+        return self.last_epoch, self.end_offset
+
+
+_LANE: Final = "deleted-topics"
+LIST_DELETED: Final = NodeCall[NoQuery, KeptTopics]("deleted-topics", answered_by=CONTROLLER, lane=_LANE)
+UNDELETE_TOPIC: Final = NodeCall[UndeleteQuery, UndeletedTopic]("undelete-topic", answered_by=CONTROLLER, lane=_LANE)
+PURGE_TOPIC: Final = NodeCall[OneTopic, None]("purge-topic", answered_by=CONTROLLER, lane=_LANE)
+KEPT_LOGS: Final = NodeCall[KeptLogsQuery, list[KeptLog]]("kept-logs", seconds=6, lane="kept-logs")

@@ -5,29 +5,19 @@ The answers are JSON. A node that does not know the answer returns Kafka's error
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
-from heapq import nlargest
 from typing import TYPE_CHECKING, Any, Final
-from uuid import UUID
 
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance_history import Rebalance, RebalanceMember
-from sprawl.partitions.manager import PartitionManager
-from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage
-from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.reporting.history import NodeHistory
-from sprawl.routing.router import Router
-from sprawl.runtime import Clock
-from sprawl.runtime.turns import InThread, in_turns
+from sprawl.runtime.turns import InThread
 from sprawl.security.access import (
     CLUSTER,
     Authorizer,
     Operation,
     Requester,
-    ResourceType,
     check_access,
     group,
     topic,
@@ -37,13 +27,10 @@ from sprawl.share.share_partitions import SharePartitions
 
 if TYPE_CHECKING:
     from sprawl.share.waiting_records import WaitingRecord
-    from sprawl.tiers.catalog import Entry
-    from sprawl.tiers.segment_locations import SegmentLocations
 
 REBALANCES: Final = "rebalances"
 REBALANCE_NOW: Final = "rebalance"
 BEFORE_SEEK: Final = "before-seek"
-SEGMENTS: Final = "segments"
 DELIVERIES: Final = "deliveries"
 WAITING: Final = "waiting"
 TRAFFIC: Final = "traffic"
@@ -53,12 +40,6 @@ LAG_SECONDS: Final = "lag-seconds"
 LOAD: Final = "load"
 BACKUP: Final = "backup"
 DISK: Final = "disk"
-TOPIC_ACTIVITY: Final = "topic-activity"
-TOPIC_WRITERS: Final = "topic-writers"
-_RATE_MS: Final = 60_000
-"""Rates are averages over this time."""
-QUOTA_USE: Final = "quota-use"
-_QUOTAS_MOST: Final = 500
 
 
 class LocalQueries:
@@ -69,8 +50,6 @@ class LocalQueries:
     def __init__(
         self,
         coordinator: GroupCoordinator,
-        router: Router,
-        tiered: Callable[[UUID, int], Sequence[Entry]],
         shares: SharePartitions,
         authorizer: Authorizer,
         audit: Callable[[str, str, str], None],
@@ -79,8 +58,6 @@ class LocalQueries:
         """`tiered`: what the cloud has of a partition, in order. `audit` gets kind, subject and reason of an act."""
         self._audit = audit
         self._coordinator = coordinator
-        self._router = router
-        self._tiered = tiered
         self._shares = shares
         self._in_thread = in_thread
         self._authorizer = authorizer
@@ -105,16 +82,6 @@ class LocalQueries:
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         saved = self._coordinator.before_seek(name)
         return [(str(place.topic_id), place.partition, former.offset) for place, former in saved.items()]
-
-    async def segments(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Raises `ApiError`."""
-        name, index = str(given["topic"]), int(given["partition"])
-        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(name))
-        led = self._router.leader(name, index)
-        from sprawl.tiers.segment_locations import locate_segments  # few nodes are asked
-
-        led.log.flusher.write_logged()
-        return [_segment(segment) for segment in locate_segments(led.log.segments, self._tiered(led.topic_id, index))]
 
     async def deliveries(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
         """Returns the share partitions of a group that this node serves. Raises `ApiError`."""
@@ -187,17 +154,6 @@ def _delivered(topic_name: str, index: int, summary: DeliverySummary) -> dict[st
     }
 
 
-def _segment(segment: SegmentLocations) -> dict[str, Any]:
-    return {
-        "id": segment.base_offset,
-        "end_offset": segment.end_offset,
-        "bytes": segment.size,
-        "newest": None if segment.newest_ms < 0 else segment.newest_ms,
-        "tier": str(segment.tier),
-        "active": segment.active,
-    }
-
-
 class HistoryQueries:
     """Recent traffic and load of this node, and the lag of the groups that it coordinates."""
 
@@ -247,105 +203,3 @@ class HistoryQueries:
         name = str(arguments["group"])
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(name))
         return name
-
-
-class TopicActivityQueries:
-    """The size and traffic of the topics on this node, and the groups that read them."""
-
-    def __init__(
-        self,
-        partitions: Callable[[], PartitionManager],
-        image: Callable[[], MetadataImage],
-        history: NodeHistory,
-        authorizer: Authorizer,
-        clock: Clock,
-    ) -> None:
-        self._partitions = partitions
-        self._image = image
-        self._history = history
-        self._authorizer = authorizer
-        self._clock = clock
-
-    async def activity(self, requester: Requester, given: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns `topics`: name, bytes, records, time of the newest record, bytes and records in per second, summed
-        over the partitions that this node leads. `groups`: the groups that it coordinates, with their topics.
-
-        `given` may name the wanted `topics`."""
-        names = given.get("topics")
-        partitions = self._partitions() if names is None else self._of(names)
-        scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
-        sums: dict[str, list[int]] = {}
-        async for partition in in_turns(partitions):
-            if not partition.leading:
-                continue
-            if partition.topic not in sums:
-                visible = partition.topic in scope if scope is not None else self._may_see(requester, partition.topic)
-                sums[partition.topic] = [0, 0, -1] if visible else []
-            if totals := sums[partition.topic]:
-                partition.log.flusher.write_logged()  # so that the segment knows the time of the newest record
-                totals[0] += partition.log.size_bytes
-                records = max(partition.high_watermark - partition.log.log_start_offset, 0)
-                totals[1] += records
-                totals[2] = max(totals[2], partition.log.segments[-1].newest_ms if records else -1)
-        now = self._clock.wall_ms()
-        rows = []
-        async for name, totals in in_turns(sums.items()):
-            if totals:
-                [rates] = self._history.rates(name, (now - _RATE_MS, now))
-                rows.append((name, *totals, *((0, 0) if rates is None else (rates[0] * 1000, rates[2] * 1000))))
-        return {"topics": rows, "groups": self._groups(requester)}
-
-    async def writers(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Returns clients that have written to a topic by way of this node. Raises `ApiError`."""
-        name = str(given["topic"])
-        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(name))
-        return [
-            {"client_id": writer.client_id, "principal": writer.principal, "host": writer.host, "latest": at}
-            for writer, at in self._history.writers.of(name)
-        ]
-
-    def _of(self, names: Iterable[str]) -> Iterator[Partition]:
-        """Yields the partitions of these topics that this node has."""
-        here, topics = self._partitions(), self._image().topics
-        for topic_image in (topics[name] for name in names if name in topics):
-            yield from filter(
-                None, (here.find(topic_image.name, partition.index) for partition in topic_image.partitions)
-            )
-
-    def _groups(self, requester: Requester) -> dict[str, list[str]]:
-        groups: defaultdict[str, list[str]] = defaultdict(list)
-        for name, partitions in self._history.lag_seconds.items():
-            if self._authorizer.authorize(requester, Operation.DESCRIBE, group(name), quiet=True):
-                groups[name] = sorted({read for read, _ in partitions})
-        return groups
-
-    def _may_see(self, requester: Requester, name: str) -> bool:
-        return self._authorizer.authorize(requester, Operation.DESCRIBE, topic(name), quiet=True)
-
-
-class QuotaQueries:
-    """Answers queries about quota use and throttled clients on this node."""
-
-    def __init__(self, node_id: int, quotas: ClientQuotas, authorizer: Authorizer, clock: Clock) -> None:
-        self._node_id = node_id
-        self._quotas = quotas
-        self._authorizer = authorizer
-        self._clock = clock
-
-    async def uses(self, requester: Requester, given: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Returns the fullest quotas, throttled clients first. Raises `ApiError`."""
-        check_access(self._authorizer, requester, Operation.DESCRIBE_CONFIGS, CLUSTER)
-        uses = [use async for use in in_turns(self._quotas.uses(self._clock.monotonic()))]
-        return [
-            {
-                "node": self._node_id,
-                "quota": str(use.key),
-                "user": use.user,
-                "client_id": use.client_id,
-                "limit": use.limit,
-                "used": round(use.used, 3),
-                "throttle_seconds": round(use.throttle_seconds, 3),
-                "throttled_for": round(use.throttled_for, 3),
-            }
-            for use in nlargest(_QUOTAS_MOST, uses, key=lambda each: (each.throttled_for > 0, each.used / each.limit))
-        ]

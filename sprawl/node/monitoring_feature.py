@@ -9,6 +9,8 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.client_metrics.service import ClientTelemetry
+from sprawl.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
+from sprawl.contract.topics import SEGMENTS
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.local_queries import (
     BACKUP,
@@ -20,14 +22,10 @@ from sprawl.handlers.local_queries import (
     LOAD,
     REBALANCE_NOW,
     REBALANCES,
-    SEGMENTS,
-    TOPIC_ACTIVITY,
-    TOPIC_WRITERS,
     TRAFFIC,
     WAITING,
     HistoryQueries,
     LocalQueries,
-    TopicActivityQueries,
 )
 from sprawl.handlers.telemetry import TelemetryHandlers
 from sprawl.handlers.unread_queries import OPEN_TRANSACTIONS, UNREAD, UnreadQueries
@@ -37,6 +35,7 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.tiers_feature import TiersFeature
+from sprawl.node.topic_queries import TopicQueries
 from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.quorum.image import ConfigKind
 from sprawl.reporting.history import NodeHistory
@@ -67,15 +66,15 @@ class MonitoringFeature(NodeFeature):
         history = HistoryQueries(self.history, access, node.identity.node_id, node.runtime.clock.monotonic)
         local = LocalQueries(
             groups.service.coordinator,
-            records.router,
-            tiers.segments,
             shares.partitions,
             access,
             metadata.events.audit,
             node.runtime.in_thread,
         )
-        clock = node.runtime.clock
-        activity = TopicActivityQueries(lambda: records.partitions, node.image, self.history, access, clock)
+        topics = TopicQueries(node, metadata, tiers, records, self.history)
+        metadata.calls.serve(TOPIC_ACTIVITY, topics.activity)
+        metadata.calls.serve(TOPIC_WRITERS, topics.writers)
+        metadata.calls.serve(SEGMENTS, topics.segments)
         self._node, self._authorizer = node, access
         self._tiers = tiers
         unread = UnreadQueries(records.partitions.find, tiers.segments, transactions.service.coordinator, node.runtime)
@@ -95,11 +94,8 @@ class MonitoringFeature(NodeFeature):
             REBALANCES: local.rebalances,
             REBALANCE_NOW: local.rebalance,
             BEFORE_SEEK: local.before_seek,
-            SEGMENTS: local.segments,
             DELIVERIES: local.deliveries,
             WAITING: local.waiting,
-            TOPIC_ACTIVITY: activity.activity,
-            TOPIC_WRITERS: activity.writers,
         }.items():
             rpc.add(name, method, any_node=True)
 

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from heapq import nlargest
+from typing import Final
 
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.quotas import QUOTA_USE, NodeQuotaUse
 from sprawl.handlers.api import ApiHandlers
-from sprawl.handlers.local_queries import QUOTA_USE, QuotaQueries
 from sprawl.handlers.quotas import QuotaHandlers
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -16,8 +19,12 @@ from sprawl.quotas.client_quotas import ClientQuotas, QuotaUse
 from sprawl.quotas.connection_rules import ConnectionRules
 from sprawl.quotas.rates import Windows
 from sprawl.quotas.request_throttle import RequestThrottle
+from sprawl.runtime.turns import in_turns
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 
 log = logging.getLogger(__name__)
+
+_QUOTAS_MOST: Final = 500
 
 
 class QuotasFeature(NodeFeature):
@@ -29,10 +36,27 @@ class QuotasFeature(NodeFeature):
             Windows(config.controller_quota_window_num, config.controller_quota_window_size_seconds),
             _tell,
         )
-        queries = QuotaQueries(node.identity.node_id, self.client_quotas, metadata.authorizer, node.runtime.clock)
-        metadata.internal_rpc.add(QUOTA_USE, queries.uses, any_node=True)
+        metadata.calls.serve(QUOTA_USE, self._uses)
         self._connection_rules = ConnectionRules(config, node.present, self.client_quotas, node.runtime)
         node.listeners.limit_connections(self._connection_rules)
+
+    async def _uses(self, requester: Requester, _: NoQuery) -> list[NodeQuotaUse]:
+        """Returns the fullest quotas, throttled clients first. Raises `ApiError`."""
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE_CONFIGS, CLUSTER)
+        uses = [use async for use in in_turns(self.client_quotas.uses(self._node.runtime.clock.monotonic()))]
+        return [
+            NodeQuotaUse(
+                node=self._node.identity.node_id,
+                quota=str(use.key),
+                user=use.user,
+                client_id=use.client_id,
+                limit=use.limit,
+                used=round(use.used, 3),
+                throttle_seconds=round(use.throttle_seconds, 3),
+                throttled_for=round(use.throttled_for, 3),
+            )
+            for use in nlargest(_QUOTAS_MOST, uses, key=lambda use: (use.throttled_for > 0, use.used / use.limit))
+        ]
 
     def handlers(self) -> Iterable[ApiHandlers]:
         return (QuotaHandlers(self._metadata.controller, self._node.image, self._metadata.authorizer),)

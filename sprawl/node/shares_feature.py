@@ -15,12 +15,12 @@ from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.key_promises import KeyPromises
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.handlers.share_groups import ShareStateHandlers
-from sprawl.handlers.share_receipts import ACKNOWLEDGE_RECEIPTS, ReceiptHandler
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.share.dead_letter_queue import DeadLetterQueue
+from sprawl.share.receipt_handler import ACKNOWLEDGE_RECEIPTS, ReceiptHandler
 from sprawl.share.settings import TOPIC, ShareSettings, ShareStateSettings
 from sprawl.share.share_partitions import SharePartitions
 from sprawl.share.state_client import ShareStateClient

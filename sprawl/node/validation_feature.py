@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
-from dataclasses import asdict
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
+from msgspec import structs
+
 from sprawl.config.topics import TopicConfig
-from sprawl.config.validation import REFUSALS, SchemaRule
+from sprawl.config.validation import SchemaRule
+from sprawl.contract.topic_activity import SCHEMA_REFUSALS, NodeSchemaRefusal
+from sprawl.contract.topics import OneTopic
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.registry_feature import RegistryFeature
@@ -34,7 +37,7 @@ class ValidationFeature(NodeFeature):
         self._validator: SchemaValidator | None = None
         self._in_use = asyncio.Event()
         self.refusals = SchemaRefusals()
-        metadata.internal_rpc.add(REFUSALS, self._latest_refusals, any_node=True)
+        metadata.calls.serve(SCHEMA_REFUSALS, self._latest_refusals)
         node.quorum.subscribe(self._forget_deleted_topics)
 
     def check(
@@ -86,11 +89,10 @@ class ValidationFeature(NodeFeature):
         assert self._validator is not None, "it is in use"
         await self._validator.run()
 
-    async def _latest_refusals(self, requester: Requester, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
-        """Raises `ApiError`."""
-        name = str(fields["topic"])
-        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(name))
-        return [{**asdict(refusal), "node": self._node.identity.node_id} for refusal in self.refusals.of(name)]
+    async def _latest_refusals(self, requester: Requester, query: OneTopic) -> list[NodeSchemaRefusal]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, topic(query.topic))
+        node_id = self._node.identity.node_id
+        return [NodeSchemaRefusal(**structs.asdict(refusal), node=node_id) for refusal in self.refusals.of(query.topic)]
 
     def _forget_deleted_topics(self, before: MetadataImage, after: MetadataImage) -> None:
         for name in self.refusals.topics:

@@ -12,9 +12,10 @@ import ipaddress
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final
+from typing import Final
 
 from sprawl.config.delays import DELIVER_TO, target_of
+from sprawl.contract.access import ExplainedAccess
 from sprawl.operations.acls import Rule, What, entries
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of, topic_settings
@@ -75,17 +76,17 @@ class Answer:
     through: tuple[str, ...] = ()
     """Delay topics of a denied topic, on which the operation is allowed."""
 
-    def row(self) -> dict[str, Any]:
+    def row(self) -> ExplainedAccess:
         resource = self.question.resource
-        return {
-            "name": resource.name,
-            "resource": word(resource.type),
-            "operation": word(self.question.operation),
-            "allowed": self.allowed,
-            "why": self.why,
-            "to_allow": [f"sprawl-admin {each}" for each in self.commands],
-            "through": list(self.through),
-        }
+        return ExplainedAccess(
+            name=resource.name,
+            resource=word(resource.type),
+            operation=word(self.question.operation),
+            allowed=self.allowed,
+            why=self.why,
+            to_allow=[f"sprawl-admin {each}" for each in self.commands],
+            through=list(self.through),
+        )
 
 
 def option(resource: Resource) -> str:

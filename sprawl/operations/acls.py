@@ -9,9 +9,10 @@ import ipaddress
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import Final, TypeVar
 
 from sprawl.config.definitions import parses
+from sprawl.contract.access import ListedAcl
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.runtime.turns import in_turns
@@ -39,6 +40,7 @@ class What:
     pattern: Pattern = Pattern.LITERAL
 
 
+F = TypeVar("F", DescribeAclsRequest, DeleteAclsFilter)
 _RESOURCES_AT_ONCE: Final = 100
 """Resources whose entries are listed in one turn of the event loop."""
 _PRINCIPAL_KINDS: Final = ("User", "Group")
@@ -159,16 +161,15 @@ def _problem_of_host(host: str) -> str:
     return f"{host} matches no client: a host is one IP address, a range such as 10.0.0.0/8, or *"
 
 
-async def list_acls(cluster: ClusterQueries, wanted: Iterable[Rule]) -> list[dict[str, Any]]:
-    rows = map(_row, await entries(cluster, wanted))
-    return sorted(rows, key=lambda row: tuple(row.values()))
+async def list_acls(cluster: ClusterQueries, wanted: Iterable[Rule]) -> list[ListedAcl]:
+    return sorted(map(_row, await entries(cluster, wanted)))
 
 
 async def entries(cluster: ClusterQueries, wanted: Iterable[Rule]) -> list[AclEntry]:
     """Returns the entries that fit one of the rules, in the order of their resources."""
     found: dict[AclEntry, None] = {}
     for rule in wanted:
-        answer = await cluster.ask(DescribeAclsRequest(**_filter(rule)), DescribeAclsResponse)
+        answer = await cluster.ask(_filter(DescribeAclsRequest, rule), DescribeAclsResponse)
         must_succeed("access control lists", answer)
         async for resource in in_turns(sorted(answer.resources, key=_place_of), _RESOURCES_AT_ONCE):
             for acl in sorted(resource.acls, key=lambda each: (each.principal, each.host, each.operation)):
@@ -189,20 +190,20 @@ def _place_of(resource: DescribeAclsResource) -> tuple[str, str, int]:
     return word(ResourceType(resource.resource_type)), resource.resource_name, resource.pattern_type
 
 
-def _filter(rule: Rule) -> dict[str, Any]:
-    """Returns the fields of a request that select the entries of a rule."""
-    return {
-        "resource_type_filter": int(rule.what.type),
-        "resource_name_filter": rule.what.name,
-        "pattern_type_filter": int(rule.what.pattern),
-        "principal_filter": rule.principal,
-        "host_filter": rule.host,
-        "operation": int(rule.operation),
-        "permission_type": int(rule.permission),
-    }
+def _filter(kind: type[F], rule: Rule) -> F:
+    """Returns a request or filter that selects the entries of a rule."""
+    return kind(
+        resource_type_filter=int(rule.what.type),
+        resource_name_filter=rule.what.name,
+        pattern_type_filter=int(rule.what.pattern),
+        principal_filter=rule.principal,
+        host_filter=rule.host,
+        operation=int(rule.operation),
+        permission_type=int(rule.permission),
+    )
 
 
-async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[dict[str, Any]]:
+async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[ListedAcl]:
     """Creates no entry if one of them would match nothing. Raises `ClusterRefusedError`."""
     wanted = [rule.entry() for rule in rules]
     for entry in wanted:
@@ -226,7 +227,7 @@ async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[di
     return [_row(each) for each in wanted]
 
 
-async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execute: bool) -> list[dict[str, Any]]:
+async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execute: bool) -> list[ListedAcl]:
     """Deletes the matching entries and returns them. Only returns them without `execute`.
 
     Raises `ClusterRefusedError`, also if no entry matches.
@@ -235,20 +236,20 @@ async def delete_acls(cluster: ClusterQueries, wanted: Sequence[Rule], *, execut
     if not rows:
         raise ClusterRefusedError("no such entry", NOT_FOUND)
     if execute:
-        filters = [DeleteAclsFilter(**_filter(rule)) for rule in wanted]
+        filters = [_filter(DeleteAclsFilter, rule) for rule in wanted]
         answer = await cluster.ask(DeleteAclsRequest(filters=filters), DeleteAclsResponse)
         entries_of_all = (acl for each in answer.filter_results for acl in each.matching_acls)
         must_all_succeed(("entry", each) for each in (*answer.filter_results, *entries_of_all))
     return rows
 
 
-def _row(entry: AclEntry) -> dict[str, Any]:
-    return {
-        "name": entry.name,
-        "resource": word(entry.type),
-        "pattern": word(entry.pattern),
-        "principal": entry.principal,
-        "permission": word(entry.permission),
-        "operation": word(entry.operation),
-        "host": entry.host,
-    }
+def _row(entry: AclEntry) -> ListedAcl:
+    return ListedAcl(
+        name=entry.name,
+        resource=word(entry.type),
+        pattern=word(entry.pattern),
+        principal=entry.principal,
+        permission=word(entry.permission),
+        operation=word(entry.operation),
+        host=entry.host,
+    )

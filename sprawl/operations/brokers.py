@@ -47,7 +47,7 @@ async def describe_broker(cluster: ClusterQueries, broker: int) -> dict[str, Any
     settings = await describe_settings(cluster, "broker", str(broker), everything=False)
     return {
         **listed,
-        "settings": {row["name"]: row["value"] for row in settings},
+        "settings": {row.name: row.value for row in settings},
         "directories": [
             {
                 "path": disk.path,

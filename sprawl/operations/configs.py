@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS
 from sprawl.config.definitions import text_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import (
@@ -26,7 +27,7 @@ from sprawl_protocol.messages import (
 CLIENT_METRICS: Final = "client-metrics"
 KINDS: Final = {"topic": 2, "broker": 4, CLIENT_METRICS: 16, "group": 32}
 """Kafka's numbers for the types of resources with settings."""
-_SOURCES: Final = {1: "topic", 2: "broker", 3: "all brokers", 4: "file", 5: "default", 6: "logger", 8: "group"}
+_SOURCES: Final = SETTING_SOURCES | {3: "all brokers"}
 DEFAULT: Final = 5
 """DescribeConfigs' number for a value that was not set."""
 _ALL_BROKERS: Final = _SOURCES[3]
@@ -40,22 +41,24 @@ _LETTER_PREFIX: Final = "errors.deadletterqueue.topic.name.prefix"
 _TAKES_LETTERS: Final = "errors.deadletterqueue.group.enable"
 
 
-async def describe_settings(cluster: ClusterQueries, kind: str, name: str, *, everything: bool) -> list[dict[str, Any]]:
+async def describe_settings(
+    cluster: ClusterQueries, kind: str, name: str, *, everything: bool
+) -> list[DescribedSetting]:
     """Returns the settings that differ from their defaults, or all. Brokers name the source of log.retention.hours for
     log.retention.ms, too, which has no value."""
     rows = [
-        {
-            "name": setting.name,
-            "value": None if setting.is_sensitive else setting.value,
-            "default": _default(kind, setting),
-            "set_by": _SOURCES.get(setting.config_source, str(setting.config_source)),
-            "read_only": setting.read_only,
-        }
+        DescribedSetting(
+            name=setting.name,
+            value=None if setting.is_sensitive else setting.value,
+            default=_default(kind, setting),
+            set_by=_SOURCES.get(setting.config_source, str(setting.config_source)),
+            read_only=setting.read_only,
+        )
         for setting in await settings_of(cluster, kind, name)
         if everything or (setting.config_source != DEFAULT and (setting.value is not None or setting.is_sensitive))
     ]
     # Brokers have a value of min.insync.replicas for all of them from the first start on: it says nothing as it is.
-    return [row for row in rows if everything or row["set_by"] != _ALL_BROKERS or row["value"] != row["default"]]
+    return [row for row in rows if everything or row.set_by != _ALL_BROKERS or row.value != row.default]
 
 
 async def settings_of(cluster: ClusterQueries, kind: str, name: str) -> list[DescribeConfigsResourceResult]:
@@ -155,7 +158,7 @@ async def topic_settings(
     return settings
 
 
-async def list_subscriptions(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def list_subscriptions(cluster: ClusterQueries) -> list[ListedSubscription]:
     request = ListConfigResourcesRequest(resource_types=[KINDS[CLIENT_METRICS]])
     answer = await cluster.ask(request, ListConfigResourcesResponse)
     must_succeed("client metrics", answer)
@@ -163,17 +166,17 @@ async def list_subscriptions(cluster: ClusterQueries) -> list[dict[str, Any]]:
     for name in sorted(resource.resource_name for resource in answer.config_resources):
         values = {setting.name: setting.value for setting in await settings_of(cluster, CLIENT_METRICS, name)}
         rows.append(
-            {
-                "name": name,
-                "metrics": values.get("metrics") or "",
-                "interval_ms": int(values.get("interval.ms") or 0),
-                "match": values.get("match") or "",
-            }
+            ListedSubscription(
+                name=name,
+                metrics=values.get("metrics") or "",
+                interval_ms=int(values.get("interval.ms") or 0),
+                match=values.get("match") or "",
+            )
         )
     return rows
 
 
-async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bool) -> list[dict[str, Any]]:
+async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bool) -> list[SettingValue]:
     """Returns the settings that would be deleted, or were."""
     own = [setting for setting in await settings_of(cluster, CLIENT_METRICS, name) if setting.config_source == _ITS_OWN]
     if not own:
@@ -182,4 +185,4 @@ async def delete_subscription(cluster: ClusterQueries, name: str, *, execute: bo
         await alter_settings(
             cluster, CLIENT_METRICS, name, dict.fromkeys(setting.name for setting in own), only_check=False
         )
-    return [{"name": setting.name, "value": setting.value} for setting in own]
+    return [SettingValue(setting.name, setting.value) for setting in own]

@@ -91,7 +91,7 @@ async def _refuse_if_never(cluster: ClusterQueries) -> None:
         if problem.exit_code != DENIED:
             raise
         return  # who may not read settings may still ask for events
-    if not any(setting["name"].startswith("sprawl.") for setting in settings):
+    if not any(setting.name.startswith("sprawl.") for setting in settings):
         raise ClusterRefusedError("this cluster has no events, because its brokers are not Sprawl", USAGE)
 
 

@@ -10,6 +10,7 @@ import re
 from collections.abc import AsyncIterator, Container, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.contract.topics import ListedTopic
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.quorum.image import is_own_topic
@@ -35,22 +36,18 @@ _HOST: Final = "sprawl.host"
 _FIRST_VERSION: Final = "0.1.0"
 _START_COMMAND: Final = "sprawl.start.command"
 WEIGHT: Final = "sprawl.weight"
-_TOPIC: Final = 2
-"""DescribeConfigs' number for topics."""
-_SET_ON_TOPIC: Final = 1
-"""DescribeConfigs' number for a value that was set on the topic itself."""
 
 
-async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[dict[str, Any]]:
+async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[ListedTopic]:
     answer = await cluster.ask(MetadataRequest(topics=None, allow_auto_topic_creation=False), MetadataResponse)
     return [
-        {
-            "name": topic.name,
-            "id": str(topic.topic_id),
-            "partitions": len(topic.partitions),
-            "replicas": max((len(partition.replica_nodes) for partition in topic.partitions), default=0),
-            "internal": is_own_topic(topic.name, topic.is_internal),
-        }
+        ListedTopic(
+            name=topic.name or "",
+            id=topic.topic_id,
+            partitions=len(topic.partitions),
+            replicas=max((len(partition.replica_nodes) for partition in topic.partitions), default=0),
+            internal=is_own_topic(topic.name, topic.is_internal),
+        )
         for topic in sorted(answer.topics, key=lambda topic: topic.name or "")
         if internal or not is_own_topic(topic.name, topic.is_internal)
     ]
@@ -188,50 +185,3 @@ async def describe_cluster(cluster: ClusterQueries) -> dict[str, Any]:
             for broker in sorted(answer.brokers, key=lambda broker: broker.broker_id)
         ],
     }
-
-
-async def describe_topic(cluster: ClusterQueries, name: str) -> dict[str, Any]:
-    placed = await layout(cluster, name)
-    settings = await _settings_of(cluster, name)
-    return {
-        "name": name,
-        "id": str(placed[0].topic_id),
-        "settings": settings,
-        **_home(settings),
-        "partitions": [
-            {
-                "id": partition.partition,
-                "leader": partition.leader,
-                "epoch": partition.leader_epoch,
-                "replicas": list(partition.replicas),
-                "in_sync": list(partition.in_sync),
-            }
-            for partition in placed
-        ],
-    }
-
-
-def _home(settings: dict[str, Any]) -> dict[str, str]:
-    """Returns the cluster that assigns the offsets, for topics of links."""
-    if link := settings.get("sprawl.link"):
-        return {"home": f"the source of the link {link}"}
-    link = settings.get("sprawl.link.promoted", "").partition(":")[0]
-    return {"home": f"here, promoted from the link {link}"} if link else {}
-
-
-def is_diskless(found: dict[str, Any]) -> bool:
-    """Returns True if the records of a described topic are in the object store only."""
-    return bool(found["settings"].get("diskless.enable") == "true")
-
-
-def has_table(found: dict[str, Any]) -> bool:
-    """Returns True if a described topic is a table, too."""
-    return bool(found["settings"].get("sprawl.table.mode", "off") != "off")
-
-
-async def _settings_of(cluster: ClusterQueries, name: str) -> dict[str, str | None]:
-    """Returns the settings of the topic itself, without defaults."""
-    wanted = DescribeConfigsRequest(resources=[DescribeConfigsResource(resource_type=_TOPIC, resource_name=name)])
-    (result,) = (await cluster.ask(wanted, DescribeConfigsResponse)).results
-    must_succeed(name, result)
-    return {config.name: config.value for config in result.configs if config.config_source == _SET_ON_TOPIC}

@@ -8,6 +8,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from typing import Any, Final
 
+from sprawl.contract.schemas import SchemaField
 from sprawl.operations.record_lines import Content, LineError, RecordLine
 from sprawl.reading.budget import ANY_SIZE
 from sprawl.reading.reader import RecordReader
@@ -17,7 +18,7 @@ from sprawl.schemas.errors import NotFramed, RegistryError, SchemaError
 from sprawl.schemas.exact_json import bytes_to_json, exact_number
 from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl.schemas.registry import RegistryAddress, Schema, SchemaRegistry
-from sprawl.schemas.schema_fields import SchemaField, messages_of
+from sprawl.schemas.schema_fields import messages_of
 from sprawl.schemas.settings import RegistrySettings
 from sprawl.schemas.topic_subjects import TopicPart
 from sprawl_protocol.records import Record

@@ -16,10 +16,10 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
+from sprawl.contract.schemas import FieldKind, SchemaField
 from sprawl.operations.record_lines import LineError, RecordLine, Warn, record_of_json, text_of_line
 from sprawl.operations.table_rows import TableRow, TableRows
 from sprawl.schemas.exact_json import COMPACT, exact_number, write_json
-from sprawl.schemas.schema_fields import FieldKind, SchemaField
 
 _EXACT: Final = "record"
 _OTHERS: Final = "others"

@@ -1,4 +1,4 @@
-"""Reads the tiered and the local part of partitions, and the journal of diskless topics.
+"""Reads the tiered and the local part of partitions.
 
 Uses only Kafka's protocol (KIP-405, KIP-1005), for topics with `remote.storage.enable`.
 """
@@ -8,15 +8,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from typing import Any, Final
-from urllib.parse import quote
 
-from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
+from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
-from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.layout import Placed, layout, leaders
-from sprawl.operations.listings import describe_topic, has_table, is_diskless
 from sprawl.operations.offsets import EARLIEST, LATEST, known_offsets
-from sprawl.wire.client import ClientError
 
 ENABLED: Final = "remote.storage.enable"
 EARLIEST_LOCAL: Final = -4
@@ -49,42 +45,3 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
             }
         )
     return rows
-
-
-async def describe_with_places(cluster: HttpQueries, name: str) -> dict[str, Any]:
-    """Describes a topic with the offsets of its partitions; None where a leader does not answer.
-
-    Adds its table and the use of the object store if a broker tells them over HTTP."""
-    description = await describe_topic(cluster, name)
-    if has_table(description):
-        table = await _answer_of(cluster, f"/v1/topics/{quote(name, safe='')}/table")
-        if table is not None:
-            rest = {column["field"]: column["values"] for column in table["rest"] or ()}
-            description["table"] = {**{part: table[part] for part in ("location", "rows", "files")}, "rest": rest}
-    leaders = {(name, row["id"]): row["leader"] for row in description["partitions"]}
-    start, end = await asyncio.gather(*(known_offsets(cluster, leaders, at) for at in (EARLIEST, LATEST)))
-    if not is_diskless(description):
-        for row in description["partitions"]:
-            row |= {"start": start.get((name, row["id"])), "end": end.get((name, row["id"]))}
-        return description
-    tiered = await known_offsets(cluster, leaders, LATEST_TIERED)
-    partitions = []
-    for partition in description["partitions"]:
-        part = name, partition["id"]
-        first, last = start.get(part), end.get(part)
-        in_segments = max(tiered.get(part, -1) + 1, first or 0)
-        in_journal = None if last is None else max(last - in_segments, 0)
-        partitions.append(
-            {**partition, "start": first, "in_segments_to": in_segments, "in_journal": in_journal, "end": last}
-        )
-    used = await _answer_of(cluster, "/v1/node/store")
-    rest = {name: value for name, value in description.items() if name != "partitions"}
-    return {**rest, **({} if used is None else {"store": used}), "partitions": partitions}
-
-
-async def _answer_of(cluster: HttpQueries, path: str) -> Any:
-    """Returns None if no broker answers, because the rest of a description is worth showing."""
-    try:
-        return await cluster.http("GET", path)
-    except (ClientError, ClusterRefusedError):
-        return None

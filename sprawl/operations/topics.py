@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic
+from sprawl.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import setting_of, settings_of
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
@@ -38,23 +38,14 @@ _PROTECTION: Final = "sprawl.delete.protection"
 _KEPT_MS: Final = "sprawl.deleted.topic.retention.ms"
 
 
-@dataclass(frozen=True, slots=True)
-class NewTopic:
-    name: str
-    partitions: int = -1
-    """-1: as many as the broker's `num.partitions`."""
-    replicas: int = -1
-    settings: Mapping[str, str | None] | None = None
-
-
-async def create_topic(cluster: ClusterQueries, topic: NewTopic, *, only_check: bool = False) -> dict[str, Any]:
+async def create_topic(cluster: ClusterQueries, topic: NewTopic, *, only_check: bool = False) -> TopicOutline:
     request = CreateTopicsRequest(
         topics=[
             CreatableTopic(
                 name=topic.name,
                 num_partitions=topic.partitions,
                 replication_factor=topic.replicas,
-                configs=[CreatableTopicConfig(name=key, value=value) for key, value in (topic.settings or {}).items()],
+                configs=[CreatableTopicConfig(name=key, value=value) for key, value in topic.settings.items()],
             )
         ],
         timeout_ms=cluster.timeout_ms,
@@ -62,31 +53,26 @@ async def create_topic(cluster: ClusterQueries, topic: NewTopic, *, only_check: 
     )
     (result,) = (await cluster.ask(request, CreateTopicsResponse)).topics
     must_succeed(topic.name, result)
-    return {
-        "name": result.name,
-        "id": str(result.topic_id),
-        "partitions": result.num_partitions,
-        "replicas": result.replication_factor,
-    }
+    return TopicOutline(result.name, result.topic_id, result.num_partitions, result.replication_factor)
 
 
-async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[dict[str, Any]]:
+async def plan_delete(cluster: ClusterQueries, names: Sequence[str]) -> list[PlannedDeletion]:
     """Returns the records that a deletion would lose. Those of partitions without a leader are not known."""
     leaders = await leaders_of(cluster, names)
     await _check_unprotected(cluster, names)
     led = sorted(part for part, leader in leaders.items() if leader >= 0)
     starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
-    rows: list[dict[str, Any]] = [
-        {
-            "name": name,
-            "partitions": sum(part[0] == name for part in leaders),
-            "records": sum(ends[part] - starts[part] for part in led if part[0] == name),
-        }
+    rows = [
+        PlannedDeletion(
+            name=name,
+            partitions=sum(part[0] == name for part in leaders),
+            records=sum(ends[part] - starts[part] for part in led if part[0] == name),
+        )
         for name in names
     ]
     if len(led) < len(leaders):
         for row in rows:
-            row["without_leader"] = sum(part[0] == row["name"] and leaders[part] < 0 for part in leaders)
+            row.without_leader = sum(part[0] == row.name and leaders[part] < 0 for part in leaders)
     return rows
 
 
@@ -150,33 +136,33 @@ async def kept_topics(cluster: HttpQueries) -> list[KeptTopic]:
     return await cluster.http("GET", DELETED_TOPICS, answer=list[KeptTopic])
 
 
-async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[dict[str, Any]]:
+async def plan_purge(cluster: HttpQueries, names: Sequence[str]) -> list[PlannedPurge]:
     """Returns the topics that these names or ids stand for. Raises `ClusterRefusedError`.
 
     The name of a live topic stands for that topic only, so that earlier ones of its name can still be undeleted.
     """
-    deleted = await cluster.http("GET", DELETED_TOPICS)
-    live = {row["name"]: row for row in await list_topics(cluster, internal=True)}
-    rows = []
+    deleted = await kept_topics(cluster)
+    live = {topic.name: topic for topic in await list_topics(cluster, internal=True)}
+    plan = []
     for name in dict.fromkeys(names):
         if name in live:
             await _check_unprotected(cluster, [name])
-            rows.append({"name": name, "id": None, "partitions": live[name]["partitions"], "state": "live"})
-        elif matches := [row for row in deleted if name in (row["name"], row["id"])]:
-            rows += [{key: row[key] for key in ("name", "id", "partitions")} | {"state": "deleted"} for row in matches]
+            plan.append(PlannedPurge(name, None, live[name].partitions, "live"))
+        elif matches := [topic for topic in deleted if name in (topic.name, str(topic.id))]:
+            plan += [PlannedPurge(topic.name, topic.id, topic.partitions, "deleted") for topic in matches]
         else:
             raise ClusterRefusedError(f"there is no topic {name}, and no deleted one is kept", NOT_FOUND)
-    return rows
+    return plan
 
 
-async def purge_topics(cluster: HttpQueries, plan: Sequence[Mapping[str, Any]]) -> None:
+async def purge_topics(cluster: HttpQueries, plan: Sequence[PlannedPurge]) -> None:
     """Deletes the topics of a plan so that they cannot be undeleted. Raises `ClusterRefusedError`."""
-    live = [row["name"] for row in plan if row["state"] == "live"]
+    live = [topic.name for topic in plan if topic.state == "live"]
     responses = (await _delete(cluster, live)).responses if live else []
-    ids = {row["id"] for row in plan} | {str(response.topic_id) for response in responses if not response.error_code}
-    for row in await cluster.http("GET", DELETED_TOPICS):
-        if row["id"] in ids:
-            await cluster.http("DELETE", f"{DELETED_TOPICS}/{row['id']}")
+    ids = {topic.id for topic in plan} | {response.topic_id for response in responses if not response.error_code}
+    for kept in await kept_topics(cluster):
+        if kept.id in ids:
+            await cluster.http("DELETE", f"{DELETED_TOPICS}/{kept.id}", answer=object)
     _must_all_be_deleted(responses)
 
 
@@ -202,11 +188,8 @@ async def add_partitions(cluster: ClusterQueries, topic: str, count: int, *, onl
 
 async def trim(
     cluster: ClusterQueries, topic: str, partition: int | None, before: int | None, *, execute: bool
-) -> list[Any]:
-    """Delete records before an offset, or all there are; of one partition, or of each. Returns how many of each.
-
-    Partitions without a leader have None, and keep their records.
-    """
+) -> list[TrimmedPartition]:
+    """Deletes the records before an offset, or all records, of one partition or of each. Returns their numbers."""
     known = await leaders_of(cluster, [topic])
     leaders = {part: leader for part, leader in known.items() if partition in (None, part[1])}
     if not leaders:
@@ -215,28 +198,27 @@ async def trim(
         await _check_unprotected(cluster, [topic])
     led = [part for part, leader in leaders.items() if leader >= 0 or len(leaders) == 1]
     starts, ends = await offsets_at(cluster, led, EARLIEST), await offsets_at(cluster, led, LATEST)
-    rows: list[dict[str, Any]] = []
+    rows = []
     for part in sorted(leaders):
         if part not in ends:
-            rows.append({"id": part[1], "begins_at": None, "deleted": None, "kept": None})
+            rows.append(TrimmedPartition(part[1]))
             continue
         begins_at = ends[part] if before is None else before
         if partition is None:  # some partitions may end before an offset that is meant for all
             begins_at = min(begins_at, ends[part])
         deleted = min(max(begins_at, starts[part]), ends[part]) - starts[part]
         kept = ends[part] - starts[part] - deleted
-        rows.append({"id": part[1], "begins_at": begins_at, "deleted": deleted, "kept": kept})
+        rows.append(TrimmedPartition(part[1], begins_at, deleted, kept))
     if execute:
-        await _delete_records(cluster, topic, [row for row in rows if row["begins_at"] is not None])
+        await _delete_records(cluster, topic, {row.id: row.begins_at for row in rows if row.begins_at is not None})
     return rows
 
 
-async def _delete_records(cluster: ClusterQueries, topic: str, rows: list[dict[str, int]]) -> None:
+async def _delete_records(cluster: ClusterQueries, topic: str, offsets: Mapping[int, int]) -> None:
     leaders = await leaders_of(cluster, [topic])
     by_broker: defaultdict[int, list[DeleteRecordsPartition]] = defaultdict(list)
-    for row in rows:
-        part = DeleteRecordsPartition(partition_index=row["id"], offset=row["begins_at"])
-        by_broker[leaders[topic, row["id"]]].append(part)
+    for index, offset in offsets.items():
+        by_broker[leaders[topic, index]].append(DeleteRecordsPartition(partition_index=index, offset=offset))
     results: list[tuple[str, Any]] = []
     for broker, parts in by_broker.items():
         request = DeleteRecordsRequest(

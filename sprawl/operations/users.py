@@ -6,8 +6,12 @@ A password never leaves this process. The broker gets only the keys that verify 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from msgspec import structs
+
+from sprawl.contract.access import ListedUser
+from sprawl.contract.quotas import QUOTA_LIMITS, ListedQuota
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.security.scram import ScramMechanism, salted_password
@@ -34,7 +38,7 @@ MECHANISMS: Final = {mechanism.sasl_name: mechanism for mechanism in ScramMechan
 _SALT_BYTES: Final = 24
 
 
-async def list_users(cluster: ClusterQueries, *names: str) -> list[dict[str, Any]]:
+async def list_users(cluster: ClusterQueries, *names: str) -> list[ListedUser]:
     """Returns these users, or all. Leaves out missing ones."""
     users = [UserName(name=name) for name in names] or None
     answer = await cluster.ask(DescribeUserScramCredentialsRequest(users=users), DescribeUserScramCredentialsResponse)
@@ -47,11 +51,11 @@ async def list_users(cluster: ClusterQueries, *names: str) -> list[dict[str, Any
         must_succeed(f"user {result.user}", result)
         infos = sorted(result.credential_infos, key=lambda info: info.mechanism)
         rows.append(
-            {
-                "name": result.user,
-                "mechanisms": [spelled.get(info.mechanism, str(info.mechanism)) for info in infos],
-                "iterations": [info.iterations for info in infos],
-            }
+            ListedUser(
+                name=result.user,
+                mechanisms=[spelled.get(info.mechanism, str(info.mechanism)) for info in infos],
+                iterations=[info.iterations for info in infos],
+            )
         )
     return rows
 
@@ -78,7 +82,7 @@ async def set_password(
 
 async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
     """Deletes users with all their passwords."""
-    there = {row["name"]: row["mechanisms"] for row in await list_users(cluster, *names)}
+    there = {row.name: row.mechanisms for row in await list_users(cluster, *names)}
     missing = [name for name in names if name not in there]
     if missing:
         raise ClusterRefusedError(f"there is no user {', '.join(missing)}", NOT_FOUND)
@@ -93,13 +97,6 @@ async def _alter(cluster: ClusterQueries, request: AlterUserScramCredentialsRequ
     must_all_succeed((f"user {result.user}", result) for result in answer.results)
 
 
-LIMITS: Final = (
-    "producer_byte_rate",
-    "consumer_byte_rate",
-    "request_percentage",
-    "controller_mutation_rate",
-    "connection_creation_rate",
-)
 OTHERS: Final = "*"
 Whom = Mapping[str, str]
 """Names by entity type: `user`, `client-id`, `ip`."""
@@ -111,9 +108,9 @@ async def alter_quota(
     cluster: ClusterQueries, whom: Whom, changes: Mapping[str, float | None], *, only_check: bool
 ) -> None:
     """Changes quotas. A value of None removes its limit."""
-    unknown = sorted(set(changes) - set(LIMITS))
+    unknown = sorted(set(changes) - set(QUOTA_LIMITS))
     if unknown:
-        raise ClusterRefusedError(f"{unknown[0]}: a limit is one of {', '.join(LIMITS)}", USAGE)
+        raise ClusterRefusedError(f"{unknown[0]}: a limit is one of {', '.join(QUOTA_LIMITS)}", USAGE)
     entity = [EntityData(entity_type=kind, entity_name=None if name == OTHERS else name) for kind, name in whom.items()]
     operations = [OpData(key=key, value=value or 0.0, remove=value is None) for key, value in changes.items()]
     request = AlterClientQuotasRequest(
@@ -123,18 +120,18 @@ async def alter_quota(
     must_succeed(f"quota of {_spelled(whom)}", result)
 
 
-async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) -> list[dict[str, Any]]:
+async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) -> list[ListedQuota]:
     """Deletes all limits of exactly this entity, and returns them."""
     rows = await list_quotas(cluster, whom, strict=True)
     if not rows:
         raise ClusterRefusedError(f"there is no quota of {_spelled(whom)}", NOT_FOUND)
     if execute:
-        there = [name for name in LIMITS if rows[0][name] is not None]
+        there = [name for name in QUOTA_LIMITS if structs.asdict(rows[0])[name] is not None]
         await alter_quota(cluster, whom, dict.fromkeys(there), only_check=False)
     return rows
 
 
-async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = False) -> list[dict[str, Any]]:
+async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = False) -> list[ListedQuota]:
     """Returns the quotas that name this entity, or all. `strict` leaves out quotas that name further entities."""
     components = [
         ComponentData(entity_type=kind, match_type=_DEFAULT, match=None)
@@ -149,8 +146,8 @@ async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = Fal
     for entry in answer.entries or ():
         named = {part.entity_type: OTHERS if part.entity_name is None else part.entity_name for part in entry.entity}
         limits = {value.key: value.value for value in entry.values}
-        rows.append({"name": _spelled(named), **{name: limits.get(name) for name in LIMITS}})
-    return sorted(rows, key=lambda row: str(row["name"]))
+        rows.append(ListedQuota(_spelled(named), *map(limits.get, QUOTA_LIMITS)))
+    return sorted(rows, key=lambda row: row.name)
 
 
 def _spelled(whom: Whom) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.contract.deleted_topics import KeptLog
 from sprawl.quorum.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.quorum.delay_topics import partitions_of_partner
 from sprawl.quorum.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
@@ -21,7 +22,6 @@ from sprawl.quorum.mirrors import LINKS_OWN, LinkedTopic
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, TopicRecord
 from sprawl.quorum.snapshots import partition_record
 from sprawl.quorum.topic_changes import Ground, check_new_topic_name, delete_topic
-from sprawl.storage.kept_logs import KeptLog
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 TABLE_MODE: Final = "sprawl.table.mode"

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.contract.schemas import FieldKind, SchemaField
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.avro_types import AvroEnum, AvroFixed, AvroPrimitive, AvroRecord, AvroType, AvroUnion
 from sprawl.schemas.errors import SchemaError, needs_extra
@@ -19,29 +18,6 @@ if TYPE_CHECKING:
 
 _MOST: Final = 5000
 """Records and values that are looked into. Types that contain each other would have millions; the rest is JSON."""
-
-
-class FieldKind(StrEnum):
-    TEXT = "text"
-    NUMBER = "number"
-    BOOLEAN = "boolean"
-    CHOICE = "choice"
-    JSON = "json"
-    """Anything else, such as lists and other records."""
-
-
-@dataclass(frozen=True, slots=True)
-class SchemaField:
-    name: str
-    kind: FieldKind
-    optional: bool = False
-    """The field may be null or missing."""
-    choices: tuple[str, ...] = ()
-    note: str = ""
-    start: str | None = None
-    """JSON text with which a form begins. None: the field may be missing."""
-    fields: tuple[SchemaField, ...] = ()
-    """Fields of another record."""
 
 
 _KINDS: Final = {

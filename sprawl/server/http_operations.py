@@ -32,7 +32,7 @@ from sprawl.api.rights import RightsRoutes
 from sprawl.api.schema_refusals import SchemaRefusalRoutes
 from sprawl.api.sql import SqlRoutes
 from sprawl.api.topic_activity import TopicActivityRoutes
-from sprawl.api.topics import SegmentRoutes, TopicRoutes, TopicSchemaRoutes, TopicTableRoutes
+from sprawl.api.topics import TopicContentRoutes, TopicRoutes
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import secret_in
 from sprawl.node.listeners import Listeners
@@ -51,15 +51,13 @@ ROUTES: Final = (
     TopicRoutes,
     DeletedTopicRoutes,
     TopicActivityRoutes,
-    SegmentRoutes,
+    TopicContentRoutes,
     ConfigRoutes,
     RecordRoutes,
     SearchRoutes,
     KeyRoutes,
     SqlRoutes,
-    TopicSchemaRoutes,
     SchemaRefusalRoutes,
-    TopicTableRoutes,
     DelayRoutes,
     GroupRoutes,
     QueueRoutes,

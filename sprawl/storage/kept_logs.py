@@ -14,25 +14,13 @@ from uuid import UUID
 
 import msgspec
 
+from sprawl.contract.deleted_topics import KeptLog
 from sprawl.runtime import FileSystem
 from sprawl.storage.directories import DELETED, STRAY, read_metadata, set_aside
 
 KEPT: Final = f"-kept{DELETED}"
 """Earlier versions remove directories with this ending at their start, as they should: they cannot bring them back."""
 _NOTE: Final = "kept.json"
-
-
-class KeptLog(msgspec.Struct, frozen=True):
-    topic_id: UUID
-    partition: int
-    last_epoch: int
-    end_offset: int
-    size_bytes: int
-
-    @property
-    def end(self) -> tuple[int, int]:
-        """Is greater for a log with newer records."""
-        return self.last_epoch, self.end_offset
 
 
 def write_note(files: FileSystem, path: str, kept: KeptLog) -> None:

@@ -24,6 +24,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.config.topics import FOREVER, Durability, TopicConfig
+from sprawl.contract.deleted_topics import KeptLog
 from sprawl.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.runtime.interface import is_full, is_out_of_files
 from sprawl.runtime.pauses import set_within
@@ -43,7 +44,7 @@ from sprawl.storage.directories import (
 )
 from sprawl.storage.disk_work import DiskWork
 from sprawl.storage.index import IndexStore, LogIndex, log_id
-from sprawl.storage.kept_logs import KEPT, KeptLog, bring_back, find_kept_logs, is_whole, remove_kept, write_note
+from sprawl.storage.kept_logs import KEPT, bring_back, find_kept_logs, is_whole, remove_kept, write_note
 from sprawl.storage.log import Log
 from sprawl.storage.log_retention import LogRetention, RetentionLimits
 from sprawl.storage.log_start_file import begin_reset, noted_start, noted_tier_start

@@ -7,48 +7,25 @@ as being in the cloud, too, if all its offsets are there.
 
 from __future__ import annotations
 
-import enum
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 
+from sprawl.contract.topics import LocatedSegment, Tier
 from sprawl.storage.segment import Segment
 from sprawl.tiers.catalog import Entry
 
 
-class Tier(enum.StrEnum):
-    DISK = "disk"
-    CLOUD = "cloud"
-    BOTH = "both"
-
-
-@dataclass(frozen=True, slots=True)
-class SegmentLocations:
-    base_offset: int
-    end_offset: int
-    """Exclusive."""
-    size: int
-    """Bytes; on disk if it is there, else in the cloud."""
-    newest_ms: int
-    """The largest timestamp of its records; -1 if they have none."""
-    tier: Tier
-    active: bool
-    """New records are appended to it."""
-
-
-def locate_segments(segments: Iterable[Segment], chain: Sequence[Entry]) -> list[SegmentLocations]:
-    """`segments`: all segments of the log, the active one last. `chain`: empty without a tier."""
+def locate_segments(segments: Iterable[Segment], chain: Sequence[Entry]) -> list[LocatedSegment]:
+    """Merges the log's `segments`, the active one last, with the tier's `chain`, which is empty without a tier."""
     here = list(segments)
-    begins = here[0].base_offset
-    found = [
-        SegmentLocations(
-            each.segment.base_offset, each.end_offset, each.segment.size, each.segment.max_timestamp, Tier.CLOUD, False
-        )
-        for each in chain
-        if each.segment.base_offset < begins
-    ]
+    located = []
+    for entry in chain:
+        if (copy := entry.segment).base_offset < here[0].base_offset:
+            newest = None if copy.max_timestamp < 0 else copy.max_timestamp
+            located.append(LocatedSegment(copy.base_offset, entry.end_offset, copy.size, newest, Tier.CLOUD, False))
     cloud_end = chain[-1].end_offset if chain else -1
-    for each in here:
-        active = each is here[-1]
-        tier = Tier.BOTH if not active and each.next_offset <= cloud_end else Tier.DISK
-        found.append(SegmentLocations(each.base_offset, each.next_offset, each.size, each.max_timestamp, tier, active))
-    return found
+    for segment in here:
+        active = segment is here[-1]
+        tier = Tier.BOTH if not active and segment.next_offset <= cloud_end else Tier.DISK
+        newest = None if segment.max_timestamp < 0 else segment.max_timestamp
+        located.append(LocatedSegment(segment.base_offset, segment.next_offset, segment.size, newest, tier, active))
+    return located

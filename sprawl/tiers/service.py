@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
+from sprawl.contract.topics import StoreUse
 from sprawl.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
 from sprawl.internal_topics.common_topic import TopicDependencies
@@ -186,18 +187,18 @@ class TierService:
             others,
         )
 
-    def store_use(self) -> dict[str, int]:
+    def store_use(self) -> StoreUse:
         """Returns what this node's records wait for, and its requests to the store in a month at the present rate."""
         assert self._store is not None, "started"
         writer = None if self.diskless is None else self.diskless.writer
         share = _MONTH / max(self._runtime.clock.monotonic() - self._started, 1.0)
-        return {
-            "unstored_bytes": 0 if writer is None else writer.unstored_bytes,
-            "waiting_ms": 0 if writer is None else round(writer.waiting_seconds * 1000),
-            "journal_objects": 0 if writer is None else writer.kept,
-            "writes_per_month": round(self._store.requests.writes * share),
-            "reads_per_month": round(self._store.requests.reads * share),
-        }
+        return StoreUse(
+            unstored_bytes=0 if writer is None else writer.unstored_bytes,
+            waiting_ms=0 if writer is None else round(writer.waiting_seconds * 1000),
+            journal_objects=0 if writer is None else writer.kept,
+            writes_per_month=round(self._store.requests.writes * share),
+            reads_per_month=round(self._store.requests.reads * share),
+        )
 
     def cold(self, topic_id: UUID, partition: int) -> TieredRecords:
         assert self._fetching is not None, "started"

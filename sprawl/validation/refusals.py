@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from dataclasses import dataclass, replace
 from typing import Final
+
+from msgspec.structs import replace
+
+from sprawl.contract.topic_activity import SchemaRefusal
 
 _REASONS_OF_TOPIC: Final = 20
 _MOST_TOPICS: Final = 1000
@@ -18,18 +21,6 @@ def without_content(reason: str) -> str:
     """Returns a reason for the log, and for users who may not see all of the record. Names of fields and keys of maps
     are content, too."""
     return "".join(reason.partition(MISFIT)[:2])
-
-
-@dataclass(frozen=True, slots=True)
-class SchemaRefusal:
-    client_id: str
-    principal: str
-    host: str
-    subject: str
-    reason: str
-    records: int
-    latest: int
-    """Milliseconds since 1970."""
 
 
 class SchemaRefusals:

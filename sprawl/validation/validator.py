@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from sprawl.contract.topic_activity import SchemaRefusal
 from sprawl.reading.batches import BatchPiece, pieces_of
 from sprawl.reading.budget import LARGEST_RECORD
 from sprawl.reading.left_out import LeftOut, LeftOutCause
@@ -24,7 +25,7 @@ from sprawl.schemas.errors import RegistryError
 from sprawl.validation.inspection import Inspection, RecordFault, SchemaUse, SchemaVerdict, inspect_records
 from sprawl.validation.leading_ids import leading_ids
 from sprawl.validation.produced_batch import ProducedBatch
-from sprawl.validation.refusals import SchemaRefusal, SchemaRefusals, without_content
+from sprawl.validation.refusals import SchemaRefusals, without_content
 from sprawl.validation.subjects import SubjectLookup
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused

@@ -12,12 +12,13 @@ import typer
 from sprawl.admin import session
 from sprawl.admin.session import Session, Target
 from sprawl.client import topic_client
+from sprawl.contract.topics import NewTopic
 from sprawl.operations import retries
 from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError, NoAnswerError
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader
 from sprawl.operations.record_writing import Writer
-from sprawl.operations.topics import NewTopic, create_topic
+from sprawl.operations.topics import create_topic
 from sprawl.reading import cursor
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compression import Codec

@@ -15,10 +15,13 @@ from sprawl.admin.client_settings import Profiles, load
 from sprawl.admin.commands import topic as topic_commands
 from sprawl.admin.http_api import connection_to
 from sprawl.admin.target import Target
+from sprawl.contract.topics import DescribedPartition, NewTopic, TopicDescription
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.listings import describe_cluster, describe_topic, list_topics
+from sprawl.operations.layout import layout
+from sprawl.operations.listings import describe_cluster, list_topics
 from sprawl.operations.retries import refusal_of
-from sprawl.operations.topics import NewTopic, create_topic, delete_topics
+from sprawl.operations.topic_description import describe_topic
+from sprawl.operations.topics import create_topic, delete_topics
 from sprawl.wire.client import UnsupportedError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Request, Response
@@ -83,7 +86,7 @@ async def test_a_cluster_is_described_by_its_brokers() -> None:
 async def test_topics_are_listed_by_name_and_internal_ones_only_on_request() -> None:
     answer = MetadataResponse(topics=[topic("b"), topic("a"), topic("__x", internal=True)])
     session = Session(answer)
-    assert [one["name"] for one in await list_topics(session, internal=False)] == ["a", "b"]  # type: ignore[arg-type]
+    assert [one.name for one in await list_topics(session, internal=False)] == ["a", "b"]  # type: ignore[arg-type]
     assert len(await list_topics(session, internal=True)) == 3  # type: ignore[arg-type]
     (question, _) = session.asked
     assert isinstance(question, MetadataRequest)
@@ -108,10 +111,11 @@ async def test_a_topic_is_described_with_its_own_settings_only() -> None:
         ),
         DescribeConfigsResponse(results=[DescribeConfigsResult(resource_name="a", configs=settings)]),
     )
-    found = await describe_topic(session, "a")  # type: ignore[arg-type]
-    assert found["settings"] == {"retention.ms": "5"}
-    assert [one["id"] for one in found["partitions"]] == [0, 1]
-    assert found["partitions"][0]["in_sync"] == [1]
+    placed = await layout(session, "a")  # type: ignore[arg-type]
+    found = await describe_topic(session, placed)  # type: ignore[arg-type]
+    assert found.settings == {"retention.ms": "5"}
+    assert [one.partition for one in placed] == [0, 1]
+    assert placed[0].in_sync == (1,)
 
 
 async def test_a_topic_is_described_by_metadata_if_the_broker_is_older() -> None:
@@ -123,8 +127,8 @@ async def test_a_topic_is_described_by_metadata_if_the_broker_is_older() -> None
 
     settings = DescribeConfigsResponse(results=[DescribeConfigsResult(resource_name="a")])
     session = OlderSession(MetadataResponse(topics=[topic("a")]), settings)
-    described = await describe_topic(session, "a")  # type: ignore[arg-type]
-    assert [(partition["id"], partition["leader"]) for partition in described["partitions"]] == [(0, 1), (1, 1)]
+    described = await layout(session, "a")  # type: ignore[arg-type]
+    assert [(partition.partition, partition.leader) for partition in described] == [(0, 1), (1, 1)]
     question = session.asked[0]
     assert isinstance(question, MetadataRequest)
     assert not question.allow_auto_topic_creation
@@ -134,14 +138,14 @@ async def test_an_unknown_topic_is_refused_by_name() -> None:
     unknown = DescribeTopicPartitionsResponseTopic(name="a", error_code=ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
     session = Session(DescribeTopicPartitionsResponse(topics=[unknown]))
     with pytest.raises(ClusterRefusedError, match="a: UNKNOWN_TOPIC_OR_PARTITION"):
-        await describe_topic(session, "a")  # type: ignore[arg-type]
+        await layout(session, "a")  # type: ignore[arg-type]
 
 
 async def test_a_topic_is_created_with_its_settings() -> None:
     made = CreatableTopicResult(name="a", topic_id=ID, num_partitions=6, replication_factor=1)
     session = Session(CreateTopicsResponse(topics=[made]))
     wanted = NewTopic("a", 6, settings={"retention.ms": "5"})
-    assert (await create_topic(session, wanted))["partitions"] == 6  # type: ignore[arg-type]
+    assert (await create_topic(session, wanted)).partitions == 6  # type: ignore[arg-type]
     (question,) = session.asked
     assert isinstance(question, CreateTopicsRequest)
     assert [(one.name, one.value) for one in question.topics[0].configs] == [("retention.ms", "5")]
@@ -210,7 +214,8 @@ def test_tables_for_people_and_json_for_programs(answers: dict[str, Any]) -> Non
     assert admin("topic", "list", "-o", "yaml").stdout == '- "topic": "words"\n  "partitions": 4\n'
     assert admin("topic", "list", "-o", "csv").stdout == "topic,partitions\nwords,4\n"
     assert admin("topic", "list", "-o", "name").stdout == "words\n"
-    answers["answer"] = {"topic": "words", "settings": {"a": "b"}, "partitions": [{"partition": 0, "replicas": [1, 2]}]}
+    partition = DescribedPartition(id=0, leader=1, epoch=0, replicas=(1, 2), in_sync=(1,), start=0, end=0)
+    answers["answer"] = TopicDescription(name="words", id=ID, settings={"a": "b"}, partitions=[partition])
     said = admin("topic", "describe", "words", "-o", "table").stdout
     assert "settings: a=b" in said
     assert "1,2" in said

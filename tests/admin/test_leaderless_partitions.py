@@ -6,6 +6,7 @@ import asyncio
 from typing import Any, cast
 
 import pytest
+from msgspec import to_builtins
 
 from sprawl.admin.output import print_table
 from sprawl.admin.session import Session
@@ -86,19 +87,19 @@ def offsets(asked: ListOffsetsTopic) -> ListOffsetsTopicResponse:
 
 def test_the_plan_of_a_deletion_counts_what_can_be_read() -> None:
     plan = asyncio.run(plan_delete(cast(Session, HalfLed()), ["orders"]))
-    assert plan == [{"name": "orders", "partitions": 2, "records": 7, "without_leader": 1}]
+    assert to_builtins(plan) == [{"name": "orders", "partitions": 2, "records": 7, "without_leader": 1}]
 
 
 def test_a_topic_is_trimmed_as_far_as_it_has_leaders() -> None:
     plan = asyncio.run(trim(cast(Session, HalfLed()), "orders", None, 90, execute=False))
-    assert plan == [
+    assert to_builtins(plan) == [
         {"id": 0, "begins_at": 12, "deleted": 7, "kept": 0},
         {"id": 1, "begins_at": None, "deleted": None, "kept": None},
     ]
 
 
 def test_the_plan_of_several_deletions_is_a_table(capsys: pytest.CaptureFixture[str]) -> None:
-    print_table(asyncio.run(plan_delete(cast(Session, HalfLed()), ["people", "orders"])))
+    print_table(to_builtins(asyncio.run(plan_delete(cast(Session, HalfLed()), ["people", "orders"]))))
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
     assert rows == [
         ["NAME", "PARTITIONS", "RECORDS", "WITHOUT_LEADER"],

@@ -24,6 +24,6 @@ async def test_settings_of_a_stopped_broker_can_be_changed() -> None:
 
     cluster: Any = SimpleNamespace(of=lambda _: SimpleNamespace(ask=ask))
     (alter,) = (each.do for each in ConfigRoutes(cluster).operations() if each.id == "alterBrokerConfigs")
-    call: Any = SimpleNamespace(caller=None, path={"broker": 3}, body={"sprawl.weight": "0"})
-    await alter(call)
+    call: Any = SimpleNamespace(caller=None)
+    await alter(call, broker=3, body={"sprawl.weight": "0"})
     assert asked == [("3", None)]

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from sprawl.contract.topics import NewTopic
 from sprawl.operations.groups import share_offsets
 from sprawl.operations.seeking import seek
-from sprawl.operations.topics import NewTopic, create_topic, plan_purge, purge_topics, undo_notes
+from sprawl.operations.topics import create_topic, plan_purge, purge_topics, undo_notes
 from sprawl.quorum.image import ConfigKind
 from tests.api.asked import RESTRICTED, asked
 from tests.api.test_undo import SessionWithApi
@@ -222,14 +223,14 @@ async def test_swap_keeps_the_records_and_offsets_of_both_topics(tmp_path: Path)
         await api.world.produce("orders", 2)
         await api.world.commit("billing", "orders", 1)
         assert (await undelete(api, "orders"))[0] == 409
-        assert (await undelete(api, "orders", plan=True, replace=True))[1]["replaced"] == newer["id"]
+        assert (await undelete(api, "orders", plan=True, replace=True))[1]["replaced"] == str(newer.id)
         assert await next_offsets(api, "orders") == [2]
         status, topic = await undelete(api, "orders", replace=True)
-        assert (status, newer["id"] in topic["warnings"][0]) == (200, True)
+        assert (status, str(newer.id) in topic["warnings"][0]) == (200, True)
         assert (await undelete(api, "orders"))[0] == 409, "a repeated command does not swap back"
         assert await next_offsets(api, "orders") == [7, 0]
         assert await session.offsets("billing") == {("orders", 0): 5}
-        assert (await undelete(api, newer["id"], name="meanwhile"))[0] == 200
+        assert (await undelete(api, str(newer.id), name="meanwhile"))[0] == 200
         assert await next_offsets(api, "meanwhile") == [2]
         assert await session.offsets("billing") == {("orders", 0): 5, ("meanwhile", 0): 1}
 

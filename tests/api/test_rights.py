@@ -6,6 +6,8 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
+from msgspec import to_builtins
+
 from sprawl.api.declarations import ApiCall, Caller
 from sprawl.security.access import Principal
 from tests.api.asked import RESTRICTED, Asked, asked
@@ -16,11 +18,8 @@ CLOSED = {**RESTRICTED, "allow_everyone_if_no_acl_found": "false", "super_users"
 async def rights(api: Asked, user: str, topic: str = "orders") -> dict[str, Any]:
     """Returns what the API tells this user."""
     (operation,) = (each for each in api.operations if each.path == "/v1/rights")
-    found = await operation.do(
-        ApiCall(Caller(Principal("User", user), "127.0.0.1"), {}, {"topic": topic, "group": "billing"})
-    )
-    assert isinstance(found, dict)
-    return found
+    call = ApiCall(Caller(Principal("User", user), "127.0.0.1"), {}, {})
+    return to_builtins(await operation.do(call, topic=topic, group="billing"))
 
 
 async def test_one_grant_is_enough_to_read_as_a_group(tmp_path: Path) -> None:

@@ -7,8 +7,10 @@ from types import SimpleNamespace
 from typing import Any, cast
 from uuid import UUID
 
+from msgspec import to_builtins
+
 from sprawl.api.declarations import ApiCall
-from sprawl.api.topics import TopicTableRoutes
+from sprawl.api.topics import TopicContentRoutes
 from sprawl.config.broker import BrokerConfig
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.table_store import TableDirectory
@@ -29,8 +31,8 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
         tables=SimpleNamespace(service=SimpleNamespace(table=table)),
     )
     cluster = SimpleNamespace(services=services, visible=SimpleNamespace(one=lambda caller, name: None))
-    routes = TopicTableRoutes(cast(Any, cluster))
-    return await routes.get_topic_table(ApiCall(cast(Any, None), {"topic": "orders"}, {}))
+    routes = TopicContentRoutes(cast(Any, cluster))
+    return to_builtins(await routes.get_topic_table(ApiCall(cast(Any, None), {}, {}), "orders"))
 
 
 async def test_the_query_of_a_table_runs_in_duckdb(tmp_path: Path) -> None:

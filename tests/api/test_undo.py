@@ -5,13 +5,15 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
+from msgspec import convert
 
 from sprawl.admin.session import Session, Target
+from sprawl.contract.topics import NewTopic
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
 from sprawl.operations.groups import committed, delete_groups
 from sprawl.operations.offsets import LATEST
 from sprawl.operations.seeking import Aim, plan_seek, seek, undo_seek
-from sprawl.operations.topics import NewTopic, create_topic, delete_topics, plan_delete, plan_purge, trim
+from sprawl.operations.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
 from sprawl.quorum.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
 from tests.api.asked import Asked, asked
@@ -22,10 +24,10 @@ class SessionWithApi(Session):
         super().__init__(api.world.client, Target((), 60.0), api.world.runtime)
         self.api = api
 
-    async def http(self, method, path):
-        status, answer = await self.api.ask(method, path)
-        assert status < 300, answer
-        return answer
+    async def http(self, method, path, *, answer=object):
+        status, content = await self.api.ask(method, path)
+        assert status < 300, content
+        return convert(content, answer)
 
     async def offsets(self, group):
         commits = await committed(self, await self.coordinator(group), [group])

@@ -10,9 +10,10 @@ from pathlib import Path
 import pytest
 
 from sprawl.admin.session import Session, Target
+from sprawl.contract.topics import NewTopic
 from sprawl.groups import retention_waits
 from sprawl.operations.configs import alter_settings
-from sprawl.operations.topics import NewTopic, create_topic
+from sprawl.operations.topics import create_topic
 from tests.collectors.watched import Watched, watched
 
 

@@ -6,10 +6,10 @@ import json
 
 import pytest
 
+from sprawl.contract.schemas import FieldKind, SchemaField
 from sprawl.operations.json_records import JsonRecords
 from sprawl.operations.record_lines import LineError, RecordLine, Warn
 from sprawl.operations.table_records import TableRecords
-from sprawl.schemas.schema_fields import FieldKind, SchemaField
 
 EXACT = {
     "partition": 1,

@@ -6,10 +6,11 @@ import json
 
 import pytest
 
+from sprawl.contract.schemas import FieldKind
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.registry import Schema
-from sprawl.schemas.schema_fields import FieldKind, messages_of
+from sprawl.schemas.schema_fields import messages_of
 
 AVRO = {
     "type": "record",

@@ -20,12 +20,12 @@ def cloud(base: int, end: int) -> Entry:
 
 
 def places(here: list[Segment], chain: list[Entry]) -> list[tuple[int, int, str]]:
-    return [(each.base_offset, each.end_offset, each.tier.value) for each in locate_segments(here, chain)]
+    return [(each.id, each.end_offset, each.tier.value) for each in locate_segments(here, chain)]
 
 
 def test_without_a_cloud_all_is_on_disk_and_the_last_is_written_to() -> None:
     found = locate_segments([disk(0, 10), disk(10, 12)], [])
-    assert [(each.tier.value, each.active, each.size) for each in found] == [("disk", False, 100), ("disk", True, 20)]
+    assert [(each.tier.value, each.active, each.bytes) for each in found] == [("disk", False, 100), ("disk", True, 20)]
 
 
 def test_tiered_segment_is_in_both_locations_until_local_deletion() -> None:

@@ -14,8 +14,8 @@ from functools import partial
 from typing import Any, Final, TypeVar
 from uuid import UUID
 
-from sprawl.handlers.deleted_topics import UNDELETE_TOPIC
-from sprawl.handlers.forwarder import ask_controller
+from sprawl.calls.node_calls import CallUser
+from sprawl.contract.deleted_topics import UNDELETE_TOPIC, UndeleteQuery
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -239,9 +239,11 @@ class UndoneTopic:
         member = self._runtime.rng.choice(list(self._cluster.members.values()))
         services = member.node.services if member.up and member.node is not None else None
         if services is not None:
-            controller = services.metadata.controller_client
+            calls = services.metadata.calls
             async with asyncio.timeout(10):
-                await member.machine.run(ask_controller(controller, ANONYMOUS, "client", UNDELETE_TOPIC, **fields))
+                await member.machine.run(
+                    calls.ask_controller(UNDELETE_TOPIC, UndeleteQuery(**fields), CallUser(ANONYMOUS))
+                )
 
     async def _delete(self, topic_id: UUID | None) -> bool | None:
         assert topic_id is not None

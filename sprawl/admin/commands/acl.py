@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
+from sprawl.admin.output import Cells
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.contract.access import ExplainedAccess, ListedAcl
 from sprawl.operations.acl_reasons import explain, questions
 from sprawl.operations.acls import (
     EVERYTHING,
@@ -108,7 +110,7 @@ def acl_create(
     Example: `sprawl-admin acl create User:alice read,describe --topic orders --group billing`
     """
 
-    async def work(session: Session) -> list[dict[str, Any]]:
+    async def work(session: Session) -> list[ListedAcl]:
         wanted = _resources(topics, groups, transactions, cluster, _pattern(prefixed))
         return await create_acls(session, _rules(wanted, principal, operations, deny, host))
 
@@ -175,7 +177,7 @@ def acl_delete(
     if not wanted and principal is None:
         fail("Select ACLs with --principal, --topic, --group, --txn or --cluster.", USAGE)
 
-    async def work(session: Session) -> list[dict[str, Any]]:
+    async def work(session: Session) -> list[ListedAcl]:
         some = ",".join(operations or ())
         rules = _rules(wanted or [EVERYTHING], principal, some, deny or None, host)
         return await delete_acls(session, rules, execute=yes)
@@ -208,27 +210,37 @@ def acl_explain(
     Example: `sprawl-admin acl explain User:alice read --topic orders --group billing`
     """
 
-    async def work(session: Session) -> list[dict[str, Any]]:
-        wanted = _resources(topics, groups, transactions, cluster, _pattern(False))
+    async def work(session: Session) -> list[ExplainedAccess]:
+        wanted = _resources(topics, groups, transactions, cluster, Pattern.LITERAL)
         memberships = frozenset(GROUP_PREFIX + name.removeprefix(GROUP_PREFIX) for name in member_of or ())
         asked = questions(_rules(wanted, principal, operations, None, host), memberships)
         return [answer.row() for answer in await explain(session, asked)]
 
     rows = run(where, work)
-    show_rows(rows, output, wide=("to_allow", "through"))
+    show_rows(rows, output, narrow=_decision)
     if operations and chosen(output) is Output.TABLE:
-        for command in dict.fromkeys(command for row in rows for command in row["to_allow"]):
+        for command in dict.fromkeys(command for row in rows for command in row.to_allow):
             typer.echo(f"to allow it: {command}", err=True)
-    if not all(row["allowed"] for row in rows):
+    if not all(row.allowed for row in rows):
         raise typer.Exit(DENIED)
 
 
-def _pattern(prefixed: bool) -> Any:
+def _decision(row: ExplainedAccess) -> Cells:
+    return {
+        "name": row.name,
+        "resource": row.resource,
+        "operation": row.operation,
+        "allowed": row.allowed,
+        "why": row.why,
+    }
+
+
+def _pattern(prefixed: bool) -> Pattern:
     return Pattern.PREFIXED if prefixed else Pattern.LITERAL
 
 
 def _resources(
-    topics: list[str] | None, groups: list[str] | None, transactions: list[str] | None, cluster: bool, pattern: Any
+    topics: list[str] | None, groups: list[str] | None, transactions: list[str] | None, cluster: bool, pattern: Pattern
 ) -> list[What]:
     found = [
         What(kind, name, pattern)

@@ -16,16 +16,17 @@ from sprawl.admin.options import (
     OutputOption,
     Watch,
     Yes,
-    for_people,
     listed,
     numbers_in,
     report,
     show,
     show_rows,
 )
+from sprawl.admin.output import all_cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
+from sprawl.contract.topics import LocatedSegment
 from sprawl.operations.errors import USAGE
 from sprawl.operations.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
 
@@ -82,10 +83,8 @@ def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, ou
     Example: `sprawl-admin partition segments orders 0`
     """
     path = f"/v1/topics/{quote(topic, safe='')}/partitions/{partition}/segments"
-    rows = ask(where, "GET", path)
-    if for_people(output):
-        rows = [{**row, "newest": utc(row["newest"])} for row in rows]
-    show_rows(rows, output)
+    segments = ask(where, "GET", path, answer=list[LocatedSegment])
+    show_rows(segments, output, columns=lambda segment: {**all_cells(segment), "newest": utc(segment.newest)})
 
 
 @app.command("load")

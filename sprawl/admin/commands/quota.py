@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -11,6 +11,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.contract.quotas import ListedQuota
 from sprawl.operations.errors import USAGE
 from sprawl.operations.users import alter_quota, delete_quota, list_quotas
 
@@ -84,7 +85,7 @@ def quota_alter(
             USAGE,
         )
 
-    async def work(session: Session) -> list[dict[str, Any]]:
+    async def work(session: Session) -> list[ListedQuota]:
         await alter_quota(session, whom, changes, only_check=dry_run)
         return [] if output is None else await list_quotas(session, whom)
 

@@ -48,7 +48,7 @@ from sprawl_protocol.compression import Codec
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
-    from sprawl.schemas.schema_fields import SchemaField
+    from sprawl.contract.schemas import SchemaField
     from sprawl.schemas.settings import RegistrySettings
     from sprawl_protocol.records import Record
 

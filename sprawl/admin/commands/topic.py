@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, Annotated, Any, Final
 from urllib.parse import quote
 
@@ -28,14 +29,14 @@ from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, lasted, utc
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
+from sprawl.contract.topics import NamedTopic, NewTopic
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.record_reading import StartPosition
-from sprawl.operations.tiered import describe_with_places
+from sprawl.operations.topic_description import full_description
 from sprawl.operations.topics import (
-    NewTopic,
     add_partitions,
     create_topic,
     delete_topics,
@@ -119,7 +120,8 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
 
     Example: `sprawl-admin topic describe orders`
     """
-    show(run(where, lambda session: describe_with_places(session, name)), output, "partitions")
+    topic = run(where, lambda session: full_description(session, name))
+    show(topic, output, topic.partitions)
 
 
 @app.command("delete")
@@ -139,7 +141,7 @@ def topic_delete(
     """
     notes = ["a purge is final"] if purge else run(where, lambda session: undo_notes(session, names))
     if not yes:
-        plan = plan_purge if purge else plan_delete
+        plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
         show_rows(run(where, lambda session: plan(session, names)), output)
         typer.echo("\n".join([*notes, "nothing was deleted; --yes does it"]), err=True)
         return
@@ -148,7 +150,7 @@ def topic_delete(
         run(where, lambda session: purge_topics(session, planned))
     else:
         run(where, lambda session: delete_topics(session, names))
-    report(f"{'purged' if purge else 'deleted'} {', '.join(names)}", [{"name": name} for name in names], output)
+    report(f"{'purged' if purge else 'deleted'} {', '.join(names)}", list(map(NamedTopic, names)), output)
     for note in notes:
         typer.echo(note, err=True)
 
@@ -229,7 +231,7 @@ def topic_trim(
     rows = run(where, lambda session: trim(session, name, partition, before, execute=yes))
     show_rows(rows, output)
     typer.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
-    if left := [str(row["id"]) for row in rows if row["begins_at"] is None]:
+    if left := [str(row.id) for row in rows if row.begins_at is None]:
         fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
 
 

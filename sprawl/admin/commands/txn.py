@@ -9,8 +9,10 @@ import typer
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
+from sprawl.admin.output import Cells
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.contract.transactions import ListedProducer, TransactionDescription
 from sprawl.operations.errors import USAGE
 from sprawl.operations.transactions import (
     abort,
@@ -51,7 +53,9 @@ def txn_describe(where: Target, name: Id, output: OutputOption = None, watch: Wa
 
     Example: `sprawl-admin txn describe payments-1`
     """
-    described(where, lambda session: describe_transaction(session, name), output, "partitions", watch)
+    described(
+        where, lambda session: describe_transaction(session, name), output, lambda txn: txn.partitions or (), watch
+    )
 
 
 @app.command("producers")
@@ -66,8 +70,16 @@ def txn_producers(
 
     Example: `sprawl-admin txn producers orders 0`
     """
-    wide = ("last_sequence", "coordinator_epoch")
-    listed(where, lambda session: list_producers(session, topic, partition), output, watch, wide=wide)
+    listed(where, lambda session: list_producers(session, topic, partition), output, watch, narrow=_producer_columns)
+
+
+def _producer_columns(producer: ListedProducer) -> Cells:
+    return {
+        "id": producer.id,
+        "epoch": producer.epoch,
+        "last_timestamp": producer.last_timestamp,
+        "open_since_offset": producer.open_since_offset,
+    }
 
 
 @app.command("hanging")
@@ -117,11 +129,10 @@ def txn_abort(
     if hanging is not None and not (len(place) == 3 and place[0] and all(each.isdecimal() for each in place[1:])):
         fail(f"--hanging {hanging}: TOPIC:PARTITION:OFFSET is due, such as orders:0:1234.", USAGE)
 
-    async def work(session: Session) -> dict[str, object]:
+    async def work(session: Session) -> TransactionDescription | ListedProducer:
         if name is not None:
             return await abort(session, name, execute=yes)
         return await abort_at(session, place[0], int(place[1]), int(place[2]), execute=yes)
 
-    found = run(where, work)
-    show_one({key: value for key, value in found.items() if key != "partitions"}, output)
+    show_one(run(where, work), output)
     typer.echo("aborted" if yes else "nothing was aborted; --yes does it", err=True)

@@ -16,6 +16,7 @@ from sprawl.admin.session import run
 from sprawl.admin.standard_input import first_line
 from sprawl.admin.target import Target
 from sprawl.config.text_files import EncodingError
+from sprawl.contract.access import ChangedUser
 from sprawl.operations.acls import create_acls
 from sprawl.operations.errors import NOT_FOUND, USAGE
 from sprawl.operations.users import delete_users, list_users, set_password
@@ -80,9 +81,9 @@ def user_create(
     if output is None:
         typer.echo(f"created user {name}")
         for row in rows:
-            typer.echo(f"{name} may {row['operation']} {row['resource']} {row['name']}")
+            typer.echo(f"{name} may {row.operation} {row.resource} {row.name}")
         return
-    show_one({"name": name, "mechanism": str(mechanism), "acls": rows}, output)
+    show_one(ChangedUser(name, str(mechanism), rows), output)
 
 
 @app.command("alter")
@@ -101,7 +102,7 @@ def user_alter(
     if output is None:
         typer.echo(f"user {name} has a new password for {mechanism}")
     else:
-        show_one({"name": name, "mechanism": str(mechanism)}, output)
+        show_one(ChangedUser(name, str(mechanism)), output)
 
 
 @app.command("delete")

@@ -15,7 +15,7 @@ from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, one_action, parser, target_of
 from sprawl.operations.configs import alter_settings, settings_of
 from sprawl.operations.errors import USAGE
-from sprawl.operations.listings import list_groups, list_topics
+from sprawl.operations.listings import all_groups, list_topics
 from sprawl_protocol.messages import DescribeConfigsResourceResult
 
 _KINDS: Final = {"topics": "topic", "brokers": "broker", "groups": "group"}
@@ -85,8 +85,9 @@ async def _names(session: Session, kind: str) -> list[str]:
     """Raises `ClusterRefusedError`."""
     if kind == "broker":
         return [str(broker) for broker in await session.brokers()]
-    rows = await (list_groups(session) if kind == "group" else list_topics(session, internal=True))
-    return [row["name"] for row in rows]
+    if kind == "group":
+        return [group.group_id for group in await all_groups(session)]
+    return [topic.name for topic in await list_topics(session, internal=True)]
 
 
 async def _described(session: Session, kind: str, name: str, *, everything: bool) -> list[str]:

@@ -5,8 +5,7 @@ from __future__ import annotations
 import argparse
 import re
 from collections.abc import Sequence
-from typing import Any, Final
-from uuid import UUID
+from typing import Final
 
 import typer
 
@@ -14,11 +13,14 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, one_action, parser, switched_on, target_of
+from sprawl.contract.topics import NewTopic, TopicFacts
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
-from sprawl.operations.listings import describe_topic, list_topics
+from sprawl.operations.layout import Placed, layout
+from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
-from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics
+from sprawl.operations.topic_description import describe_topic
+from sprawl.operations.topics import add_partitions, create_topic, delete_topics
 from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl_protocol.identifiers import text_of
 
@@ -79,8 +81,8 @@ async def meant(session: Session, given: argparse.Namespace, *, may_be_none: boo
     """Returns the named topic, or else all topics that match it as a pattern. Raises `ClusterRefusedError`."""
     rows = await list_topics(session, internal=True)
     if given.exclude_internal:  # for Kafka's tool, the registry's topic is an ordinary one
-        rows = [row for row in rows if not row["internal"] or row["name"] == SCHEMAS_TOPIC]
-    there = [row["name"] for row in rows]
+        rows = [row for row in rows if not row.internal or row.name == SCHEMAS_TOPIC]
+    there = [row.name for row in rows]
     if given.topic is None or given.topic in there:
         return there if given.topic is None else [given.topic]
     try:
@@ -96,49 +98,49 @@ async def meant(session: Session, given: argparse.Namespace, *, may_be_none: boo
 
 
 async def _described(session: Session, name: str, given: argparse.Namespace) -> list[str]:
-    topic = await describe_topic(session, name)
+    placed = await layout(session, name)
+    topic = await describe_topic(session, placed)
     if given.topics_with_overrides:
-        return described(topic)[:1] if topic["settings"] else []
+        return described(topic, placed)[:1] if topic.settings else []
     asked = switched_on(given, *_ONLY)
     if not asked:
-        return described(topic)
+        return described(topic, placed)
     least = 0
     if any("min-isr" in each for each in asked):
         least = int(await setting_of(session, "topic", name, "min.insync.replicas") or 1)
-    parts = [each for each in topic["partitions"] if any(_is(kind, each, least) for kind in asked)]
-    return described({**topic, "partitions": parts})[1:]
+    parts = [partition for partition in placed if any(_is(kind, partition, least) for kind in asked)]
+    return described(topic, parts)[1:]
 
 
-def _is(kind: str, partition: dict[str, Any], least: int) -> bool:
-    in_sync = len(partition["in_sync"])
+def _is(kind: str, partition: Placed, least: int) -> bool:
+    in_sync = len(partition.in_sync)
     match kind:
         case "under-replicated-partitions":
-            return in_sync < len(partition["replicas"])
+            return in_sync < len(partition.replicas)
         case "unavailable-partitions":
-            return int(partition["leader"]) < 0
+            return partition.leader < 0
         case "under-min-isr-partitions":
             return in_sync < least
     return in_sync == least
 
 
-def described(topic: dict[str, Any]) -> list[str]:
-    parts = topic["partitions"]
-    spelled = text_of(UUID(topic["id"]))
-    width = len(parts[0]["replicas"]) if parts else 0
-    settings = ",".join(f"{key}={value}" for key, value in topic["settings"].items())
-    name = topic["name"]
+def described(topic: TopicFacts, parts: Sequence[Placed]) -> list[str]:
+    spelled = text_of(topic.id)
+    width = len(parts[0].replicas) if parts else 0
+    settings = ",".join(f"{key}={value}" for key, value in (topic.settings or {}).items())
+    name = topic.name
     return [
         f"Topic: {name}\tTopicId: {spelled}\tPartitionCount: {len(parts)}\tReplicationFactor: {width}"
         f"\tConfigs: {settings}",
         *(
-            f"\tTopic: {name}\tPartition: {part['id']}\tLeader: {'none' if part['leader'] < 0 else part['leader']}"
-            f"\tReplicas: {_joined(part['replicas'])}\tIsr: {_joined(part['in_sync'])}"
+            f"\tTopic: {name}\tPartition: {part.partition}\tLeader: {'none' if part.leader < 0 else part.leader}"
+            f"\tReplicas: {_joined(part.replicas)}\tIsr: {_joined(part.in_sync)}"
             for part in parts
         ),
     ]
 
 
-def _joined(brokers: list[int]) -> str:
+def _joined(brokers: Sequence[int]) -> str:
     return ",".join(map(str, brokers))
 
 

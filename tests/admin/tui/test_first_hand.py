@@ -5,13 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
+from msgspec import convert
+
 from sprawl.admin.times import change, stood_still, summary
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.groups import RebalancesView
 from sprawl.admin.tui.views.partitions import SegmentsView
 from sprawl.api.groups import REBALANCE
 from sprawl.api.shapes import validate
-from sprawl.api.topics import SEGMENT
 
 NOW = 1_766_000_000_000
 MINUTE = 60_000
@@ -41,9 +42,9 @@ class Answer:
         self.asked: list[str] = []
         self.session = SimpleNamespace(now_ms=lambda: NOW)
 
-    async def get(self, path: str) -> Any:
+    async def get(self, path: str, answer: type = object) -> Any:
         self.asked.append(path)
-        return self.found
+        return convert(self.found, answer)
 
 
 def test_rebalance_names_first_ten_joined_members_and_counts_the_rest() -> None:
@@ -75,9 +76,7 @@ async def test_segments_say_where_they_are_and_how_old() -> None:
         {"id": 10, "end_offset": 20, "bytes": 50, "newest": NOW - 90 * MINUTE, "tier": "both", "active": False},
         {"id": 20, "end_offset": 20, "bytes": 0, "newest": None, "tier": "disk", "active": True},
     ]
-    found = await SegmentsView.of("orders 3").look(
-        cast("ClusterAccess", Answer(cast("dict[str, Any]", SEGMENT), *parts))
-    )
+    found = await SegmentsView.of("orders 3").look(cast("ClusterAccess", Answer({}, *parts)))
     assert [row.cells[4:] for row in found.rows] == [
         ("3 d", "cloud"),
         ("2 h", "disk and cloud"),

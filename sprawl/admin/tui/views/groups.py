@@ -228,7 +228,7 @@ async def _letters_of(session: Session, group: str) -> str:
         settings = await describe_settings(session, "group", group, everything=False)
     except ClusterRefusedError:
         return ""
-    return next((each["value"] or "" for each in settings if each["name"] == DEAD_LETTER_QUEUE), "")
+    return next((setting.value or "" for setting in settings if setting.name == DEAD_LETTER_QUEUE), "")
 
 
 REBALANCES: Final = "/v1/groups/{group}/rebalances"

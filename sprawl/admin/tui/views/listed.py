@@ -10,15 +10,18 @@ from dataclasses import replace
 from shlex import quote, split
 from typing import Any, Final, Self
 
+from msgspec import structs
+
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Cell, Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Turn, View, ViewContent
+from sprawl.contract.quotas import QUOTA_LIMITS
 from sprawl.operations.acl_reasons import OPTIONS, Answer, explain, option, questions
 from sprawl.operations.acls import EVERYTHING, THE_CLUSTER, Rule, What, create_acls, list_acls
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.features import list_features, set_levels
 from sprawl.operations.transactions import list_transactions
-from sprawl.operations.users import LIMITS, list_quotas, list_users
+from sprawl.operations.users import list_quotas, list_users
 from sprawl.security.access import Resource, word
 from sprawl.security.acl import ANY_HOST, Permission
 
@@ -43,7 +46,9 @@ class TransactionsView(ListedView):
     command = "txn list"
     empty = "there are no transactions"
     columns = header("ID", "STATE", "PRODUCER", "COORDINATOR")
-    rows = staticmethod(list_transactions)
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [(txn.id, txn.state, txn.producer, txn.coordinator) for txn in await list_transactions(session)]
 
 
 class FeaturesView(ListedView):
@@ -77,7 +82,12 @@ class AclsView(ListedView):
     command = "acl list"
     empty = "there are no rules"
     columns = header("PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST")
-    rows = staticmethod(lambda session: list_acls(session, [Rule(EVERYTHING)]))
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [
+            (acl.principal, acl.permission, acl.operation, acl.resource, acl.name, acl.pattern, acl.host)
+            for acl in await list_acls(session, [Rule(EVERYTHING)])
+        ]
 
     def open(self, row: Row) -> View | None:
         principal, _, _, resource, name, _, host = map(str, row.cells)
@@ -93,15 +103,19 @@ class UsersView(ListedView):
     command = "user list"
     empty = "there are no users with passwords"
     columns = header("NAME", "MECHANISMS", "ITERATIONS")
-    rows = staticmethod(list_users)
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [(user.name, user.mechanisms, user.iterations) for user in await list_users(session)]
 
 
 class QuotasView(ListedView):
     name = "quotas"
     command = "quota list"
     empty = "there are no quotas"
-    columns = header("NAME", *(f"({limit.upper()}>)" for limit in LIMITS))
-    rows = staticmethod(lambda session: list_quotas(session, {}))
+    columns = header("NAME", *(f"({limit.upper()}>)" for limit in QUOTA_LIMITS))
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return map(structs.astuple, await list_quotas(session, {}))
 
 
 def _cell(value: Any) -> Cell:

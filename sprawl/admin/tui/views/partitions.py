@@ -11,6 +11,7 @@ from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
+from sprawl.contract.topics import LocatedSegment, Tier
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import describe_partition, elect, move, placed_at, plan_move, state_of
@@ -193,23 +194,26 @@ class SegmentsView(View):
         return cls(topic, int(partition or 0))
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await access.get(SEGMENTS.format(topic=quote(self._topic, safe=""), partition=self._partition))
+        path = SEGMENTS.format(topic=quote(self._topic, safe=""), partition=self._partition)
+        segments = await access.get(path, answer=list[LocatedSegment])
         now = access.session.now_ms()
-        notes = (Note("on disk", _whole(found, "disk")), Note("in the cloud", _whole(found, "cloud")))
-        return ViewContent(tuple(_row(each, now) for each in found), notes)
+        notes = (Note("on disk", _whole(segments, Tier.DISK)), Note("in the cloud", _whole(segments, Tier.CLOUD)))
+        return ViewContent(tuple(_row(segment, now) for segment in segments), notes)
 
 
-def _whole(found: list[dict[str, Any]], tier: str) -> str:
-    there = [each for each in found if each["tier"] in (tier, "both")]
-    return f"{len(there):,} segments, {sum(each['bytes'] for each in there):,} bytes" if there else "nothing"
+def _whole(segments: list[LocatedSegment], tier: Tier) -> str:
+    sizes = [segment.bytes for segment in segments if segment.tier in (tier, Tier.BOTH)]
+    return f"{len(sizes):,} segments, {sum(sizes):,} bytes" if sizes else "nothing"
 
 
-def _row(each: dict[str, Any], now: int) -> Row:
-    newest = each["newest"]
-    where = {"both": "disk and cloud"}.get(each["tier"], each["tier"]) + (", written to" if each["active"] else "")
+def _row(segment: LocatedSegment, now: int) -> Row:
+    newest = segment.newest
+    where = ("disk and cloud" if segment.tier is Tier.BOTH else segment.tier) + (
+        ", written to" if segment.active else ""
+    )
     age = (None, None) if newest is None else (local(newest), lasted(max(0, now - newest)))
-    tone = Tone.FAINT if each["tier"] == "cloud" else Tone.PLAIN
-    return Row(str(each["id"]), (each["id"], each["end_offset"], each["bytes"], *age, where), tone)
+    tone = Tone.FAINT if segment.tier is Tier.CLOUD else Tone.PLAIN
+    return Row(str(segment.id), (segment.id, segment.end_offset, segment.bytes, *age, where), tone)
 
 
 class TiersView(View):

@@ -12,11 +12,12 @@ from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Form, FormEntry, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView, assignments, new_record
 from sprawl.admin.tui.views.partitions import TONES, PartitionsView
+from sprawl.contract.topics import NewTopic
 from sprawl.operations.configs import KINDS, alter_settings, describe_settings, setting_of
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas, state_of
-from sprawl.operations.topics import NewTopic, add_partitions, create_topic, delete_topics, plan_delete
+from sprawl.operations.topics import add_partitions, create_topic, delete_topics, plan_delete
 
 _DELETION: Final = "delete.topic.enable"
 _NEW_TOPIC: Final = (
@@ -91,7 +92,7 @@ async def _create(access: ClusterAccess, row: Row, answers: Mapping[str, str]) -
     return Plan(
         f"Create topic {topic.name}?",
         [
-            f"partitions: {made['partitions']}, each with {made['replicas']} replicas",
+            f"partitions: {made.partitions}, each with {made.replicas} replicas",
             *(f"{name}: {value}" for name, value in settings.items()),
             "The broker has checked it, and would create it.",
         ],
@@ -146,11 +147,11 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
     (lost,) = await plan_delete(access.session, [row.key])
     if await setting_of(access.session, "broker", min(await access.session.brokers()), _DELETION) == "false":
         raise ClusterRefusedError(f"topics cannot be deleted here: {_DELETION} is false")
-    unknown = f" and those of {lost['without_leader']} without a leader" if "without_leader" in lost else ""
+    unknown = f" and those of {lost.without_leader} without a leader" if lost.without_leader else ""
     return Plan(
         f"Delete topic {row.key}?",
         [
-            f"{lost['partitions']} partitions with {lost['records']:,} records{unknown} are deleted, in every tier.",
+            f"{lost.partitions} partitions with {lost.records:,} records{unknown} are deleted, in every tier.",
             "Sprawl can undo this as long as `topic list --deleted` shows the topic.",
         ],
         f"topic delete {row.key} --yes",
@@ -182,9 +183,9 @@ class ConfigsView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = []
-        for each in await describe_settings(access.session, self._kind, self._name, everything=self._everything):
-            tone = Tone.FAINT if each["set_by"] == "default" else Tone.PLAIN
-            rows.append(Row(each["name"], (each["name"], each["value"], each["default"], each["set_by"]), tone))
+        for setting in await describe_settings(access.session, self._kind, self._name, everything=self._everything):
+            tone = Tone.FAINT if setting.set_by == "default" else Tone.PLAIN
+            rows.append(Row(setting.name, (setting.name, setting.value, setting.default, setting.set_by), tone))
         return ViewContent(tuple(rows))
 
     def turns(self) -> Sequence[Turn]:

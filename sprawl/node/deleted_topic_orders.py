@@ -13,14 +13,26 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 from uuid import UUID
 
-import msgspec
+from msgspec import UNSET
 
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.http_settings import MaskedField
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.deleted_topics import (
+    KEPT_LOGS,
+    KeptLog,
+    KeptLogsQuery,
+    KeptTopic,
+    KeptTopics,
+    UndeletedTopic,
+    UndeleteQuery,
+)
+from sprawl.contract.topics import OneTopic
 from sprawl.events.event_log import Audit
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.deleted_topics import (
@@ -50,23 +62,15 @@ from sprawl.quorum.undeletion import (
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, topic
-from sprawl.storage.kept_logs import KeptLog
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("sprawl.handlers.deleted_topics")  # the released name
 
-LIST_DELETED: Final = "deleted-topics"
-UNDELETE_TOPIC: Final = "undelete-topic"
-PURGE_TOPIC: Final = "purge-topic"
 _MOST_KEPT: Final = 10_000
 """Deleted topics in the metadata. With more, the oldest go before their time."""
 _TEND_SECONDS: Final = 2.0
 _DESCRIBED_AT_ONCE: Final = 16
-
-KeptLogsOf = Callable[[int, int, UUID | None], Awaitable[Any]]
-"""Asks a node, once it has applied a metadata offset, for its kept logs of one topic or of all. Raises `ApiError`,
-`ClientError`, `TimeoutError`."""
 
 
 class DeletedTopicOrders:
@@ -77,7 +81,7 @@ class DeletedTopicOrders:
         runtime: Runtime,
         authorizer: Authorizer,
         audit: Audit,
-        kept_logs_of: KeptLogsOf,
+        calls: NodeCalls,
         tier_bytes: Callable[[UUID, int], int],
     ) -> None:
         """`tier_bytes` returns the size of a partition's segments in the cloud tier."""
@@ -86,7 +90,7 @@ class DeletedTopicOrders:
         self._runtime = runtime
         self._authorizer = authorizer
         self._audit = audit
-        self._kept_logs_of = kept_logs_of
+        self._calls = calls
         self._tier_bytes = tier_bytes
         self._attempts: set[str] = set()
         """Undeletions that run on this node."""
@@ -95,46 +99,46 @@ class DeletedTopicOrders:
         self._earliest_ms = 0
         """Time of the earliest deletion in them."""
 
-    async def describe(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any]:
+    async def describe(self, requester: Requester, _: NoQuery) -> KeptTopics:
         """Returns the deleted topics that the requester may see, the newest first, and the silent nodes."""
         image = self._quorum.image
         visible = [deleted async for deleted in in_turns(deleted_topics(image)) if self._sees(requester, deleted)]
         if not visible:
-            return {"topics": [], "silent": []}
+            return KeptTopics([], [])
         logs = await self._ask_nodes(image, None)
         rows = [
             self._row(image, deleted, _holdings(logs, deleted.id))
             async for deleted in in_turns(reversed(visible), _DESCRIBED_AT_ONCE)
         ]
-        return {"topics": rows, "silent": sorted(image.brokers.keys() - logs.keys())}
+        return KeptTopics(rows, sorted(image.brokers.keys() - logs.keys()))
 
-    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> dict[str, Any]:
+    def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> KeptTopic:
         kept_until = deleted.deleted_ms + self._controller.ground().broker.sprawl_deleted_topic_retention_ms
         tiered = range(deleted.partition_count) if deleted.tiered else ()
-        return {
-            "name": deleted.name,
-            "id": str(deleted.id),
-            "partitions": deleted.partition_count,
-            "deleted": deleted.deleted_ms,
-            "left_ms": 0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
-            "disk_bytes": sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
-            "tier_bytes": sum(self._tier_bytes(deleted.id, index) for index in tiered),
-            "copies": copies(deleted, holdings),
-            "problem": deleted.obstacle or missing_partitions(image, deleted, holdings),
-        }
+        return KeptTopic(
+            name=deleted.name,
+            id=deleted.id,
+            partitions=deleted.partition_count,
+            deleted=deleted.deleted_ms,
+            left_ms=0 if deleted.obstacle else max(0, kept_until - self._runtime.clock.agreed_ms()),
+            disk_bytes=sum(kept.size_bytes for logs in holdings.values() for kept in logs.values()),
+            tier_bytes=sum(self._tier_bytes(deleted.id, index) for index in tiered),
+            copies=copies(deleted, holdings),
+            problem=deleted.obstacle or missing_partitions(image, deleted, holdings),
+        )
 
-    async def undelete(self, requester: Requester, fields: Mapping[str, Any]) -> dict[str, Any]:
+    async def undelete(self, requester: Requester, query: UndeleteQuery) -> UndeletedTopic:
         """Brings back the `topic` with this name or id, under its own name or a `new_name`.
 
         `replace`: see `Undeletion`. Raises `ApiError`."""
-        deleted = await self._find(requester, str(fields["topic"]))
-        name = str(fields.get("new_name") or deleted.name)
+        deleted = await self._find(requester, query.topic)
+        name = query.new_name or deleted.name
         self._check_may_undelete(requester, deleted, name)
-        wanted = Undeletion(name, bool(fields.get("replace")))
+        wanted = Undeletion(name, bool(query.replace))
         image = self._quorum.image
         check_may_return(image, deleted, name)
         replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
-        if fields.get("plan"):
+        if query.plan:
             holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
             undelete(self._controller.ground(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
         else:
@@ -145,12 +149,12 @@ class DeletedTopicOrders:
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
-        row = {"name": name, "id": str(deleted.id), "partitions": deleted.partition_count}
-        row |= {} if replaced is None else {"replaced": str(replaced.id)}
-        return {**row, "deleted": deleted.deleted_ms, "warnings": _warnings(deleted, replaced)}
+        warnings = _warnings(deleted, replaced)
+        replaced_id = UNSET if replaced is None else replaced.id
+        return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
 
     def _check_may_undelete(self, requester: Requester, deleted: DeletedTopic, name: str) -> None:
-        """Another name makes it a move: the owner of the former name loses the records, and the new name gets them."""
+        """Checks the rights for an undelete. A new name needs rights on both names, because the records move."""
         check_access(self._authorizer, requester, Operation.READ, topic(deleted.name))
         if not self._authorizer.authorize(requester, Operation.CREATE, CLUSTER, quiet=True):
             check_access(self._authorizer, requester, Operation.CREATE, topic(name))
@@ -199,9 +203,9 @@ class DeletedTopicOrders:
         finally:
             self._attempts.discard(attempt)  # `run` removes the mark of a failed attempt
 
-    async def purge(self, requester: Requester, fields: Mapping[str, Any]) -> None:
+    async def purge(self, requester: Requester, query: OneTopic) -> None:
         """Gives up the `topic` with this name or id. Raises `ApiError`."""
-        deleted = await self._find(requester, str(fields["topic"]))
+        deleted = await self._find(requester, query.topic)
         self._check_may_delete(requester, deleted.name)
         await self._controller.commit(partial(_purge, deleted.id))
         self._audit.done(requester, "topics-purged", [deleted.name])
@@ -236,12 +240,12 @@ class DeletedTopicOrders:
 
         async def ask(node: int) -> None:
             try:
-                answer = await self._kept_logs_of(node, image.offset, topic_id)
+                answer = await self._calls.ask_node(node, KEPT_LOGS, KeptLogsQuery(image.offset, topic_id))
             except (ApiError, ClientError, TimeoutError) as problem:
                 log.warning("node %d does not tell its logs of deleted topics: %s", node, str(problem) or repr(problem))
                 return
             by_topic = logs[node] = defaultdict(list)
-            for kept in msgspec.convert(answer, list[KeptLog]):
+            for kept in answer:
                 by_topic[kept.topic_id].append(kept)
 
         await asyncio.gather(*(ask(broker.id) for broker in image.brokers.values() if broker.active))
