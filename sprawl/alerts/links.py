@@ -1,21 +1,26 @@
 """Alerts about links."""
 
 from __future__ import annotations
-from collections.abc import Sequence
+
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import Level, Subject, SubjectType
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
 from sprawl.runtime.durations import duration_text
+
 _LATE_SECONDS: Final = 60
 
-@AlertKind("SprawlLinkLagging", Level.WARNING, after=60, expr=f'sprawl_link_lag_seconds > {_LATE_SECONDS}', summary='records of the link $link have been missing for $value s, on $instance or on its way back: see '
-'sprawl-admin link describe', wording="{cause}: `{command}` shows the reason")
+
+@AlertKind(
+    "SprawlLinkLagging",
+    Level.WARNING,
+    after=60,
+    expr=f"sprawl_link_lag_seconds > {_LATE_SECONDS}",
+    summary="records of the link $link have been missing for $value s, on $instance or on its way back: see "
+    "sprawl-admin link describe",
+    wording="{cause}: `{command}` shows the reason",
+)
 def link_lagging(watch: WatchedNode) -> Conditions:
     """Records of [another cluster](how-to/from-kafka.md) have been missing here for more than a minute, or records
     of a promoted topic have been missing there. The link continues by itself. `sprawl-admin link describe NAME` has
@@ -29,7 +34,14 @@ def link_lagging(watch: WatchedNode) -> Conditions:
             command = f"sprawl-admin link describe {link}"
             yield ActiveCondition(Subject(SubjectType.LINK, link), seconds, cause, "see the reason", command)
 
-@AlertKind("SprawlLinkStopped", Level.WARNING, expr='sprawl_link_stopped > 0', summary='$topic no longer follows its source, or is stale: see sprawl-admin link describe', wording="{cause}. `{command}` names the remedy")
+
+@AlertKind(
+    "SprawlLinkStopped",
+    Level.WARNING,
+    expr="sprawl_link_stopped > 0",
+    summary="$topic no longer follows its source, or is stale: see sprawl-admin link describe",
+    wording="{cause}. `{command}` names the remedy",
+)
 def link_stopped(watch: WatchedNode) -> Conditions:
     """A topic no longer follows [another cluster](how-to/from-kafka.md), because it was deleted or created again
     there, or because both logs differ. Or it may have missed deletions. It stays readable, and may be the last copy
@@ -45,7 +57,14 @@ def link_stopped(watch: WatchedNode) -> Conditions:
         command = f"sprawl-admin link verify {link} --topics {topic} --quick"
         yield ActiveCondition(Subject.topic(topic), 1, cause, "compare both sides, which names the remedy", command)
 
-@AlertKind("SprawlLinkLeftBehind", Level.WARNING, expr='sprawl_link_left_behind > 0', summary='new records of $topic-$partition no longer reach the former source: see sprawl-admin link describe', wording="{cause}. `{command}` shows the next step")
+
+@AlertKind(
+    "SprawlLinkLeftBehind",
+    Level.WARNING,
+    expr="sprawl_link_left_behind > 0",
+    summary="new records of $topic-$partition no longer reach the former source: see sprawl-admin link describe",
+    wording="{cause}. `{command}` shows the next step",
+)
 def link_left_behind(watch: WatchedNode) -> Conditions:
     """New records of a [promoted topic](how-to/from-kafka.md#the-way-back) no longer reach its former source. Mostly
     a forgotten producer has written there, so that the offsets differ. Producers and consumers here are not
@@ -58,7 +77,14 @@ def link_left_behind(watch: WatchedNode) -> Conditions:
         command = f"sprawl-admin link describe {link}"
         yield ActiveCondition(Subject.partition(topic, index), 1, cause, "see the link's advice", command, label)
 
-@AlertKind("SprawlLinkDiffers", Level.WARNING, expr='sprawl_link_findings > 0', summary='the link $link leaves out something of its source: see sprawl-admin link verify', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlLinkDiffers",
+    Level.WARNING,
+    expr="sprawl_link_findings > 0",
+    summary="the link $link leaves out something of its source: see sprawl-admin link verify",
+    wording="{cause}; {step}. `{command}` shows this finding",
+)
 def link_differs(watch: WatchedNode) -> Conditions:
     """Something of [another cluster](how-to/from-kafka.md#verify) has not been copied for half a minute, and the
     link cannot change that. Mostly it is paused, its user lacks a permission, or records expired before they were
@@ -68,7 +94,9 @@ def link_differs(watch: WatchedNode) -> Conditions:
         if findings:
             first = findings[0]
             others = f" and {len(findings) - 1} more" if len(findings) > 1 else ""
-            cause = f"{first.subject}: {first.text}"
-            step = f"{first.remedy}. See this finding{others}" if first.remedy else f"see this finding{others}"
+            cause = f"{first.subject}: {first.cause}"
+            step = first.step or "verify the link"
             command = f"sprawl-admin link verify {link}"
-            yield ActiveCondition(Subject(SubjectType.LINK, link), len(findings), cause, step, command)
+            yield ActiveCondition(
+                Subject(SubjectType.LINK, link), len(findings), cause, step, command, postscript=others
+            )

@@ -55,7 +55,7 @@ class AlertKind:
             node=node,
             subject=held.label or alert_subject(held.subject),
             value=held.value,
-            text=text if held.step else held.cause + run,
+            text=(text if held.step else held.cause + run) + held.postscript,
         )
 
 

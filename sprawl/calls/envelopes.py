@@ -65,7 +65,7 @@ def call_json(value: object) -> bytes:
 def call_envelope(call: NodeCall[Q, A], query: Q, principal: Principal, host: str = "") -> EnvelopeRequest:
     name = call.name.encode()
     return EnvelopeRequest(
-        request_data=_HEADER.pack(CALL_API_KEY, 0, 0, len(name)) + name + call_json(query),
+        request_data=_HEADER.pack(CALL_API_KEY, 0, 0, len(name)) + name + call_json(call.query_json(query)),
         request_principal=packed_principal(principal) if principal.groups else str(principal).encode(),
         client_host_address=host.encode(),
     )

@@ -53,26 +53,33 @@ class NodeCalls:
 
     def serve(self, call: NodeCall[Q, A], method: Callable[[Requester, Q], Awaitable[A]]) -> None:
         """Registers the method that answers a call. The method checks access, and raises `ApiError`, `ClientError`."""
-        assert call.name not in self.served, f"two features serve the call {call.name!r}"
-        self.served[call.name] = call
-        self._methods[call.name] = method
+        assert call.full_name not in self.served, f"two features serve the call {call.full_name!r}"
+        self.served[call.full_name] = call
+        self._methods[call.full_name] = method
 
     def add(self, name: str, method: Callable[[Requester, Any], Awaitable[Any]], *, any_node: bool = False) -> None:
         self.serve(NodeCall[Any, Any](name, answered_by=EVERY_NODE if any_node else CONTROLLER), method)
 
+    def call_for(self, name: str, query: object) -> NodeCall[Any, Any] | None:
+        """Finds the served call for a name and the JSON of its query."""
+        fields = query.items() if isinstance(query, dict) else ()
+        variants = (call for call in self.served.values() if call.name == name and call.variant in fields)
+        return next(variants, self.served.get(name))
+
     async def answer(self, user: Requester, name: str, query_json: bytes) -> EnvelopeResponse:
-        call = self.served.get(name)
+        fields = json.loads(query_json)
+        call = self.call_for(name, fields)
         if call is None:
             return EnvelopeResponse(error_code=int(ErrorCode.INVALID_REQUEST))
         if call.answered_by is CONTROLLER and not self._quorum.leading:
             return EnvelopeResponse(error_code=int(ErrorCode.NOT_CONTROLLER))
         try:
-            query = call.parse_query(json.loads(query_json))
+            query = call.parse_query(fields)
         except msgspec.ValidationError as problem:
             message = f"Node {self._quorum.node_id} cannot read the call {name!r}, and may need an upgrade: {problem}"
             return refusal_envelope(ErrorCode.INVALID_REQUEST, message)
         try:
-            return answer_envelope(await self._methods[name](user, query))
+            return answer_envelope(await self._methods[call.full_name](user, query))
         except ClientError as problem:
             return refusal_envelope(ErrorCode.REQUEST_TIMED_OUT, f"another node does not answer: {problem}")
         except ApiError as refusal:
@@ -125,7 +132,7 @@ class NodeCalls:
         """Sends JSON to this node too, so that a single node behaves like a cluster."""
         user = user or self._this_node
         if node == self._quorum.node_id:
-            envelope = await self.answer(user, call.name, call_json(query))
+            envelope = await self.answer(user, call.name, call_json(call.query_json(query)))
         else:
             request = call_envelope(call, query, user.principal, user.client_host)
             envelope = await self._peers.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane)

@@ -44,6 +44,15 @@ class NodeCall(Generic[Q, A]):
     """Timeout. Default: 2 s if several nodes are asked, 10 s for one node, 30 s for the controller."""
     lane: str = ""
     """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
+    variant: tuple[str, str] | None = None
+    """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
+
+    @property
+    def full_name(self) -> str:
+        return self.name if self.variant is None else f"{self.name} {self.variant[1]}"
+
+    def query_json(self, query: Q) -> object:
+        return query if self.variant is None else dict([self.variant]) | msgspec.to_builtins(query)
 
     def parse_query(self, json_value: object) -> Q:
         """Raises `msgspec.ValidationError`."""

@@ -97,7 +97,7 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     ]
     subjects: Annotated[
         tuple[Subject, ...],
-        "The things that have the problem; the first ones if there are many. Older nodes tell none.",
+        "The first things that have the problem, if they are told.",
     ] = ()
     cause: str
     step: Annotated[str | None, "The next step, without its command; null if there is none."] = None

@@ -14,6 +14,7 @@ from uuid import UUID
 import msgspec
 
 from sprawl.config.definitions import split_list
+from sprawl.contract.link_calls import MirrorGap
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
 
@@ -34,15 +35,6 @@ class SourceIdentity(msgspec.Struct, frozen=True):
     cluster_id: str
     brokers: tuple[tuple[str, int], ...]
     """Addresses that stay valid after the bootstrap name was pointed to this cluster."""
-
-
-class MirrorGap(msgspec.Struct, frozen=True):
-    """Offsets of a partition between which the source deleted records before they were copied."""
-
-    topic_id: UUID
-    partition: int
-    first: int
-    last: int
 
 
 def source_identity(image: MetadataImage, link: str) -> SourceIdentity | None:

@@ -15,9 +15,9 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.client.topic_client import EARLIEST, LATEST, Leader, check, error_code, fetch_of, offsets_of
+from sprawl.contract.link_calls import MirrorGap
 from sprawl.links.arrivals import Arrivals
 from sprawl.links.epoch_shift import EpochShift
-from sprawl.links.facts import MirrorGap
 from sprawl.links.mirror_steps import (
     Append,
     AskBounds,

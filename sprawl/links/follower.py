@@ -16,8 +16,8 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.client.topic_client import LATEST, Leader, check, error_code, offsets_of
+from sprawl.contract.link_calls import MirrorGap
 from sprawl.links.epoch_shift import EpochShift
-from sprawl.links.facts import MirrorGap
 from sprawl.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster

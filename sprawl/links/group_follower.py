@@ -16,8 +16,10 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
+from typing import Final
 
+from sprawl.contract.link_calls import GroupSides
+from sprawl.contract.link_findings import FindingKind, LinkFinding, RecordRange
 from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
@@ -51,7 +53,6 @@ from sprawl.links.source_groups import (
     topics_seen_by,
     write_positions,
 )
-from sprawl.links.verify.findings import FindingKind, LinkFinding, RecordRange
 from sprawl.links.verify.groups import ComparedGroup, group_findings, refusal_finding
 from sprawl.links.verify.topics import promoted_at
 from sprawl.quorum.image import ConfigKind, MetadataImage
@@ -181,14 +182,14 @@ class GroupFollower:
                     findings.append(_unchecked(followed.group.name, refusal.message))
             return sum(followed.is_listed for followed in self._groups.values()), findings
 
-    def sides(self) -> list[dict[str, Any]]:
+    def sides(self) -> list[GroupSides]:
         """Returns the groups that this node coordinates, and on which sides they have members."""
         sides = []
         for name, followed in self._groups.items():
             with suppress(ApiError):  # another node coordinates it by now
                 if followed.is_listed:
                     at_source = followed.group.has_members
-                    sides.append({"group": name, "at_source": at_source, "here": self._members_here(name) > 0})
+                    sides.append(GroupSides(name, at_source, self._members_here(name) > 0))
         return sides
 
     async def bring_up_to_date(self, name: str) -> None:
@@ -622,13 +623,13 @@ def _numbers(positions: SourceOffsets) -> dict[TopicNamePartition, int]:
 
 
 def _unchecked(group: str, reason: str) -> LinkFinding:
-    return LinkFinding(FindingKind.UNCHECKED, f"group {group}", reason, "try again")
+    return LinkFinding.of(FindingKind.UNCHECKED, f"group {group}", reason, "try again")
 
 
 def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]) -> LinkFinding:
     if error.retriable:
         return _unchecked(group, f"the source answers {error.name} to its positions")
-    return LinkFinding(
+    return LinkFinding.of(
         FindingKind.WAY_BACK_BROKEN,
         f"group {group}",
         f"its positions do not go back, because the source answers {error.name}",
@@ -640,7 +641,7 @@ def _not_sent(group: str, error: ErrorCode, places: Iterable[TopicNamePartition]
 def _not_copied(group: str, refusal: ApiError, positions: SourceOffsets) -> LinkFinding:
     if refusal.code.retriable:
         return _unchecked(group, refusal.message)
-    return LinkFinding(
+    return LinkFinding.of(
         FindingKind.GROUP_NOT_COPIED,
         f"group {group}",
         f"its positions are not copied: {refusal.message}",

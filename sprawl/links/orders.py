@@ -1,21 +1,25 @@
-"""The requests of operators and nodes about links: a name and JSON in, JSON out, with authorization.
-
-The active controller answers, but for `LinkService.progress`, which every node knows of its own partitions.
-"""
+"""Carries out the orders of operators and nodes about links, on the active controller. Orders raise `ApiError`."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import Any
-from uuid import UUID
-
-import msgspec
 
 from sprawl.client.topic_client import BrokerRequests
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.link_calls import (
+    AlterLinkOrder,
+    HomeOrder,
+    KnownLink,
+    LeastEpochs,
+    LinkQuery,
+    MirrorProblem,
+    NewLinkOrder,
+)
+from sprawl.contract.links import LinkPlan, TopicOutcome
 from sprawl.links import changes, facts
-from sprawl.links.homes.messages import AskLeader, parse
-from sprawl.links.homes.orders import HomeOrders, Rows, refuse_any
+from sprawl.links.homes.orders import HomeOrders, refuse_any
+from sprawl.links.homes.topic_leaders import AskLeader
 from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
 from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
@@ -30,24 +34,9 @@ from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.mirrors import MirrorState
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl.wire.sasl import AWS_MSK_IAM
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-
-class _MirrorProblem(msgspec.Struct, frozen=True):
-    """A leader's report that its mirror is stale, or cannot go on."""
-
-    topic: str
-    reason: str
-
-
-class _LeastEpochs(msgspec.Struct, frozen=True):
-    """A leader's request for new leader epochs."""
-
-    epochs: list[tuple[UUID, int, int]]
-    """Topic id, partition, and the lowest epoch that will do."""
 
 
 class LinkOrders:
@@ -55,83 +44,47 @@ class LinkOrders:
         self,
         quorum: MetadataQuorum,
         controller: Controller,
-        authorizer: Authorizer,
         runtime: Runtime,
         service: Callable[[], LinkService | None],
         secrets: LinkSecrets,
         nodes: BrokerRequests,
         ask_leader: AskLeader,
-        note: Callable[[Requester, str, Sequence[str]], None],
-        older_nodes: Callable[[], Sequence[int]] = tuple,
+        older_nodes: Callable[[], Sequence[int]],
     ) -> None:
-        """`service` returns None while the cluster has no links. `note` gets the acts that the audit records."""
-        self._note = note
+        """`service` returns None while the cluster has no links."""
         self._older_nodes = older_nodes
         self._nodes = nodes
-        self._homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
+        self.homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
         self._secrets = secrets
         self._quorum = quorum
         self._controller = controller
-        self._authorizer = authorizer
         self._runtime = runtime
         self._service = service
-        self._known: dict[str, tuple[Operation, Callable[[Mapping[str, Any]], Awaitable[Any]]]] = {
-            "list": (Operation.DESCRIBE, self._list),
-            "describe": (Operation.DESCRIBE, self._describe),
-            "plan": (Operation.ALTER, self._plan),
-            "create": (Operation.ALTER, self._create),
-            "delete": (Operation.ALTER, self._delete),
-            "alter": (Operation.ALTER, self._alter),
-            "refresh": (Operation.ALTER, self._refresh),
-            "promote": (Operation.ALTER, self._promote),
-            "return": (Operation.ALTER, self._homes.return_topics),
-            "failover": (Operation.ALTER, self._homes.fail_over),
-            "stale": (Operation.CLUSTER_ACTION, self._stale),
-            "stop": (Operation.CLUSTER_ACTION, self._stop),
-            "raise": (Operation.CLUSTER_ACTION, self._raise),
-        }
 
-    async def do(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Raises `ApiError`."""
-        if fields.get("order") not in self._known:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown request about links; known: {', '.join(self._known)}")
-        order = fields["order"]
-        operation, do = self._known[order]
-        check_access(self._authorizer, requester, operation, CLUSTER)
-        answer = await do(fields)
-        if operation is Operation.ALTER and order != "plan" and not fields.get("plan"):
-            topics = fields.get("topics") or [""]
-            self._note(
-                requester, "links-changed", [f"{fields['link_name']}: {order} {name}".strip() for name in topics]
-            )
-        return answer
-
-    async def _list(self, _: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def list_links(self, _: NoQuery) -> list[KnownLink]:
         return [self._describe_now(name) for name in sorted(self._quorum.image.configured(ConfigKind.LINK))]
 
-    async def _describe(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        return self._describe_now(str(fields["link_name"]))
+    async def describe(self, order: LinkQuery) -> KnownLink:
+        return self._describe_now(order.link_name)
 
-    def _describe_now(self, name: str) -> dict[str, Any]:
+    def _describe_now(self, name: str) -> KnownLink:
         image = self._quorum.image
-        service = self._service()
         settings = changes.link_settings(image, name)
         topics = changes.mirrors_of(image, name)
-        watched = {} if service is None else service.watched(name)
-        promoted = set(changes.promoted_topics(image, name))
-        return {
-            "name": name,
-            "settings": without_secrets(settings),
-            "source_id": None,
-            "looked_at": None,
-            "problem": "the link is paused" if settings.get(changes.PAUSED) == "true" else "",
-            **watched,
-            "left_out": {topic: why for topic, why in watched.get("left_out", {}).items() if topic not in promoted},
-            "topics": topics,
-            "stale": {topic: stale for topic in topics if (stale := changes.linked_topic(image, topic).stale)},
-            "promoted": sorted(promoted),
-            "refusals": {topic: why for topic in topics if (why := self._homes.refusals.get((name, topic)))},
-        }
+        linked = {topic: changes.linked_topic(image, topic) for topic in topics}
+        known = KnownLink(
+            name,
+            without_secrets(settings),
+            topics,
+            stale={topic: linked[topic].stale for topic in topics if linked[topic].stale},
+            refusals={topic: why for topic in topics if (why := self.homes.refusals.get((name, topic)))},
+            promoted=sorted(changes.promoted_topics(image, name)),
+            problem="the link is paused" if settings.get(changes.PAUSED) == "true" else "",
+            excluded=[topic for topic in topics if linked[topic].state is MirrorState.EXCLUDED],
+        )
+        if (service := self._service()) is not None:
+            service.add_watched(known)
+        return known
 
     @asynccontextmanager
     async def _source(self, name: str, settings: Mapping[str, str] | None = None) -> AsyncIterator[SourceCluster]:
@@ -159,24 +112,21 @@ class LinkOrders:
             raise ApiError(ErrorCode.UNSUPPORTED_VERSION, why)
         if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
             first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
-            if reason := why_not_forwarded(await self._homes.low_ids()) if image.features.get(LINKS) else first:
+            if reason := why_not_forwarded(await self.homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
 
-    def _settings(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        return with_start_time(in_usual_case(fields["settings"]), self._runtime.clock.wall_ms())
-
-    async def _plan(self, fields: Mapping[str, Any]) -> dict[str, Any]:
+    async def plan(self, order: NewLinkOrder) -> LinkPlan:
         """Asks the source for its topics, and changes nothing."""
-        name = str(fields["link_name"])
-        settings = self._settings(fields)
+        name = order.link_name
+        settings = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
         changes.create_link(self._quorum.proposed, name, settings)
         await self._checked(name, settings, {})
         async with self._source(name, settings) as source:
             return await survey(self._controller.ground(), self._nodes, name, source)
 
-    async def _create(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        name = str(fields["link_name"])
-        settings = self._settings(fields)
+    async def create(self, order: NewLinkOrder) -> KnownLink:
+        name = order.link_name
+        settings = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
         await self._checked(name, settings, {})
         await self._controller.commit(
             lambda ground: (
@@ -186,8 +136,8 @@ class LinkOrders:
         )
         return self._describe_now(name)
 
-    async def _delete(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        name = str(fields["link_name"])
+    async def delete(self, order: LinkQuery) -> KnownLink:
+        name = order.link_name
         description = self._describe_now(name)
         await self._controller.commit(
             lambda ground: (
@@ -198,9 +148,9 @@ class LinkOrders:
         )
         return description
 
-    async def _alter(self, fields: Mapping[str, Any]) -> dict[str, Any]:
-        name = str(fields["link_name"])
-        wanted = self._settings(fields)
+    async def alter(self, order: AlterLinkOrder) -> KnownLink:
+        name = order.link_name
+        wanted = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
         before = changes.link_settings(self._quorum.proposed, name)
         values = {key: value for key, value in wanted.items() if value is not None}
         if wanted.keys() != {changes.PAUSED}:
@@ -209,7 +159,7 @@ class LinkOrders:
             if values.get("writes") == FORWARD != before.get("writes"):
                 await self._check_rights(name, after)
         sealed = dict.fromkeys(wanted) | self._secrets.seal(values)
-        if not fields.get("plan"):
+        if not order.plan:
             await self._controller.commit(
                 lambda ground: (
                     changes.alter_link(ground.image, name, sealed)
@@ -228,14 +178,14 @@ class LinkOrders:
                 step = "Grant these permissions there, or leave the topic out with topics.exclude."
                 raise ApiError(ErrorCode.POLICY_VIOLATION, f"{topic.name}: {lacks}. {step}")
 
-    async def _refresh(self, fields: Mapping[str, Any]) -> Rows:
-        name = str(fields["link_name"])
+    async def refresh(self, order: HomeOrder) -> list[TopicOutcome]:
+        name = order.link_name
         image = self._quorum.proposed
-        topics = sorted(set(map(str, fields["topics"])))
+        topics = sorted(set(order.topics))
         async with self._source(name) as source:
-            rows = await plan_refresh(image, name, topics, source, self._nodes, force=bool(fields.get("force")))
-        if not fields.get("plan"):
-            refuse_any({row["topic"]: row["problem"] for row in rows}, "deleted")
+            rows = await plan_refresh(image, name, topics, source, self._nodes, force=order.force)
+        if not order.plan:
+            refuse_any({row.topic: row.problem for row in rows}, "deleted")
             await self._controller.commit(
                 lambda ground: (
                     changes.refresh_topics(ground.image, image, topics)
@@ -245,20 +195,18 @@ class LinkOrders:
             )
         return rows
 
-    async def _promote(self, fields: Mapping[str, Any]) -> Rows:
-        async with self._source(str(fields["link_name"])) as source:
-            return await self._homes.promote(fields, source)
+    async def promote(self, order: HomeOrder) -> list[TopicOutcome]:
+        async with self._source(order.link_name) as source:
+            return await self.homes.promote(order, source)
 
-    async def _stale(self, fields: Mapping[str, Any]) -> None:
-        report = parse(fields, _MirrorProblem)
+    async def mark_stale(self, report: MirrorProblem) -> None:
         await self._controller.commit(lambda ground: changes.mark_stale(ground.image, report.topic, report.reason))
 
-    async def _stop(self, fields: Mapping[str, Any]) -> None:
-        report = parse(fields, _MirrorProblem)
+    async def stop_mirror(self, report: MirrorProblem) -> None:
         await self._controller.commit(
             lambda ground: changes.stop_mirror(ground.image, report.topic, MirrorState.DIVERGED, report.reason)
         )
 
-    async def _raise(self, fields: Mapping[str, Any]) -> None:
-        least = {(topic_id, index): epoch for topic_id, index, epoch in parse(fields, _LeastEpochs).epochs}
+    async def raise_epochs(self, order: LeastEpochs) -> None:
+        least = {(topic_id, index): epoch for topic_id, index, epoch in order.epochs}
         await self._controller.commit(lambda ground: changes.raise_epochs(ground.image, least))

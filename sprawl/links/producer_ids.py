@@ -10,7 +10,7 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
-from sprawl.links.homes.messages import LowProducer
+from sprawl.contract.link_calls import LowProducer
 from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.turns import in_turns

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.client.topic_client import EARLIEST, BrokerRequests, Leader, check, error_code, offsets_of
+from sprawl.contract.links import TopicOutcome
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
@@ -23,7 +24,7 @@ _KEEPING: Final = "`link failover` keeps the records in an ordinary topic"
 
 async def plan_refresh(
     image: MetadataImage, link: str, topics: Sequence[str], source: SourceCluster, nodes: BrokerRequests, *, force: bool
-) -> list[dict[str, str]]:
+) -> list[TopicOutcome]:
     """Returns each topic with the reason why it may not be refreshed, and a note. Raises `ApiError`, `ClientError`."""
     rows = []
     for topic in topics:
@@ -32,12 +33,12 @@ async def plan_refresh(
             loss, is_avoidable = await _last_copy(image, topic, source, nodes)
             problem = f"{loss}: {_KEEPING}, and --force deletes them" if is_avoidable and not force else ""
             note = "; ".join(filter(None, (here.stop_reason or here.stale, "" if problem else loss)))
-            rows.append({"topic": topic, "problem": problem, "note": note})
+            rows.append(TopicOutcome(topic, problem, note))
         else:
             there = await _state_there(image, topic, source)
             ends = (await ends_of(image, [topic], nodes))[topic]
             problem = why_it_stays(here, there, force=force)
-            rows.append({"topic": topic, "problem": problem, "note": own_records(here, there, ends)})
+            rows.append(TopicOutcome(topic, problem, own_records(here, there, ends)))
     return rows
 
 

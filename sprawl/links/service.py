@@ -13,24 +13,23 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
-import msgspec
-
+from sprawl.contract.link_calls import (
+    FollowedPartition,
+    KnownLink,
+    LinkProgress,
+    LowProducer,
+    NotReady,
+    PreparePartitions,
+    Readiness,
+    WrittenBackPartition,
+    WrittenEnd,
+)
+from sprawl.contract.link_findings import NodeFindings, RecordRange
 from sprawl.links.acl_follower import AclFollower
 from sprawl.links.changes import PAUSED, mirrors_of
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.follower import FollowerServices, LinkFollower
 from sprawl.links.group_follower import GroupFollower, GroupServices
-from sprawl.links.homes.messages import (
-    ListLowProducers,
-    ListWrittenEnds,
-    NotReady,
-    PreparePartitions,
-    ReadyToPromote,
-    ReadyToReturn,
-    WayBackOpen,
-    WrittenEnd,
-    parse_question,
-)
 from sprawl.links.homes.promoting_leader import PromotingLeader
 from sprawl.links.homes.returning_leader import ReturningLeader
 from sprawl.links.producer_ids import low_ids
@@ -38,7 +37,6 @@ from sprawl.links.secrets import LinkSecrets
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import Survey, until_room
-from sprawl.links.verify.findings import NodeFindings, RecordRange
 from sprawl.links.verify.topics import way_back_findings
 from sprawl.links.watcher import LinkWatcher
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
@@ -298,21 +296,7 @@ class LinkService:
         link = self._links.get(partition.config.sprawl_link)
         return None if link is None or link.source.settings.writes != FORWARD else link.forwarder
 
-    async def answer(self, fields: Mapping[str, Any]) -> list[Any]:
-        """Answers a `LeaderQuestion` about the partitions that this node leads, as JSON values. Raises `ApiError`."""
-        items: Sequence[msgspec.Struct]
-        match parse_question(fields):
-            case PreparePartitions() as question:
-                items = await self._prepare_change(question)
-            case ListWrittenEnds(link_name):
-                items = self._written(link_name)
-            case ListLowProducers():
-                items = await low_ids(self._partitions, self._runtime.clock.wall_ms())
-        return [msgspec.to_builtins(item) for item in items]
-
-    async def _prepare_change(
-        self, question: PreparePartitions
-    ) -> Sequence[ReadyToPromote | ReadyToReturn | WayBackOpen | NotReady]:
+    async def prepare_change(self, question: PreparePartitions) -> Sequence[Readiness]:
         """Prepares partitions that this node leads for a change of their home."""
         link = self._links.get(question.link_name)
         keys = [(question.topic_id, index) for index in question.partitions]
@@ -322,7 +306,10 @@ class LinkService:
             return await asyncio.gather(*(link.returning.prepare(key, hold=question.hold) for key in keys))
         return await asyncio.gather(*(link.promoting.prepare(key, question) for key in keys))
 
-    def _written(self, name: str) -> list[WrittenEnd]:
+    async def low_producers(self) -> list[LowProducer]:
+        return await low_ids(self._partitions, self._runtime.clock.wall_ms())
+
+    def written_ends(self, name: str) -> list[WrittenEnd]:
         """Returns the offsets up to which the source has the promoted partitions that this node leads."""
         link = self._links.get(name)
         return [
@@ -333,21 +320,20 @@ class LinkService:
 
     # -- for operators ----------------------------------------------------------------------------------------------
 
-    def watched(self, name: str) -> dict[str, Any]:
-        """Returns what the controller has seen of a link's source; nothing on another node."""
-        link = self._links.get(name)
+    def add_watched(self, known: KnownLink) -> None:
+        """Adds what the controller has seen of a link's source."""
+        link = self._links.get(known.name)
         if link is None or link.watcher is None:
-            return {"problem": self._unusable[name]} if name in self._unusable else {}
-        watcher = link.watcher
-        acls = link.acls
-        return {
-            "source_id": watcher.source_id or None,
-            "looked_at": watcher.looked_at,
-            "problem": watcher.problem,
-            "left_out": dict(watcher.left_out),
-            "acl_problem": "" if acls is None else acls.problem,
-            "without_login": [] if acls is None else acls.without_login(),
-        }
+            known.problem = self._unusable.get(known.name, known.problem)
+            return
+        known.source_id = link.watcher.source_id or None
+        known.looked_at = link.watcher.looked_at
+        known.problem = link.watcher.problem
+        promoted = set(known.promoted)
+        known.left_out = {topic: why for topic, why in link.watcher.left_out.items() if topic not in promoted}
+        if link.acls is not None:
+            known.acl_problem = link.acls.problem
+            known.without_login = link.acls.without_login()
 
     def lags(self) -> dict[str, float]:
         """Returns the seconds for which records of each link have been missing here, or at a former source.
@@ -409,47 +395,40 @@ class LinkService:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the link does not run on this node")
         groups, findings = await link.groups.verify(only_there)
         return NodeFindings(
-            findings + way_back_findings((await self.progress(name))["written_back"]), groups, knows_starts=True
+            findings + way_back_findings((await self.progress(name)).written_back), groups, knows_starts=True
         )
 
-    async def progress(self, name: str) -> dict[str, Any]:
+    async def progress(self, name: str) -> LinkProgress:
         """Returns the partitions that this node follows through a link, and the groups that it coordinates."""
         link = self._links.get(name)
         now = self._runtime.clock.monotonic()
         if link is None:
-            return {"partitions": [], "written_back": [], "groups": []}
+            return LinkProgress()
         partitions = [
-            {
-                "topic": mirror.partition.topic,
-                "partition": mirror.partition.index,
-                "end": mirror.next_offset,
-                "source_end": None if mirror.source_end < 0 else mirror.source_end,
-                "seconds": mirror.seconds_behind(now),
-                "direct": mirror.arrivals.rate(now),
-                "problem": mirror.problem,
-            }
+            FollowedPartition(
+                topic=mirror.partition.topic,
+                partition=mirror.partition.index,
+                end=mirror.next_offset,
+                source_end=None if mirror.source_end < 0 else mirror.source_end,
+                seconds=mirror.seconds_behind(now),
+                direct=mirror.arrivals.rate(now),
+                problem=mirror.problem,
+            )
             async for mirror in in_turns(list(link.follower.mirrors.values()))
         ]
         written_back = [
-            {
-                "topic": written.partition.topic,
-                "partition": written.partition.index,
-                "end": written.partition.high_watermark,
-                "source_end": written.end,
-                "problem": written.problem,
-                "stopped": written.stopped,
-                "left_behind": None
-                if written.left_behind is None
-                else {"first": written.left_behind.first, "count": written.left_behind.count},
-            }
+            WrittenBackPartition(
+                topic=written.partition.topic,
+                partition=written.partition.index,
+                end=written.partition.high_watermark,
+                source_end=written.end,
+                problem=written.problem,
+                stopped=written.stopped,
+                left_behind=written.left_behind,
+            )
             for written in link.back_writer.partitions.values()
         ]
-        return {
-            "partitions": partitions,
-            "written_back": written_back,
-            "groups": link.groups.sides(),
-            "group_problem": link.groups.problem,
-        }
+        return LinkProgress(partitions, written_back, link.groups.sides(), link.groups.problem)
 
 
 def _started(work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:

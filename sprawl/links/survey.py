@@ -9,16 +9,17 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
 from sprawl.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, fetch_of, offsets_of
 from sprawl.config.delays import DELIVER_TO
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.links import LinkPlan, PlannedMirror
 from sprawl.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.topic_settings import SourceSettings, read_settings, why_unknown
-from sprawl.links.verify.findings import some_names
 from sprawl.links.watcher import check_source, source_topic, topics_to_follow
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.topic_changes import Ground
@@ -53,10 +54,10 @@ _WITHOUT_IDS: Final = (
     "it (Apache Kafka has ids since 2.8, with inter.broker.protocol.version 2.8), or copy it with MirrorMaker"
 )
 
-Survey = Callable[[str, SourceCluster], Awaitable[dict[str, Any]]]
+Survey = Callable[[str, SourceCluster], Awaitable[LinkPlan]]
 
 
-async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: SourceCluster) -> dict[str, Any]:
+async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: SourceCluster) -> LinkPlan:
     """Returns the plan of a link. Its `problem` is the reason why nothing may be copied.
 
     Raises `ApiError`, `ClientError`."""
@@ -71,27 +72,27 @@ async def survey(ground: Ground, nodes: BrokerRequests, link: str, source: Sourc
     sizes = await local_sizes(source, [broker.node_id for broker in answer.brokers])
     tiered = [topic for topic in matching if sizes is not None and _is_tiered(described.get(topic.name or ""))]
     estimates = await _estimated_sizes(source, tiered)
-    topics: list[dict[str, Any]] = []
+    topics: list[PlannedMirror] = []
     async for topic in in_turns(matching):
         name = topic.name or ""
         estimate = estimates.get(name, 0)
         size = None if sizes is None or estimate is None else max(sizes[name], estimate)
         problem = why_not_copied(image, link, topic, described.get(name), settings)
-        topics.append({"topic": name, "partitions": len(topic.partitions), "bytes": size, "problem": problem})
-    followed = [row for row in topics if not row["problem"]]
-    new = [row for row in followed if row["topic"] not in image.topics]
-    needed = None if sizes is None else sum(row["bytes"] or 0 for row in new)
+        topics.append(PlannedMirror(name, len(topic.partitions), size, problem))
+    followed = [row for row in topics if not row.problem]
+    new = [row for row in followed if row.topic not in image.topics]
+    needed = None if sizes is None else sum(row.bytes or 0 for row in new)
     room = None if ground.broker.log_diskless_enable else await _room(ground, nodes)
     has_ids = await source.version_of(MetadataRequest) >= _WITH_IDS and not (
         matching and all(topic.topic_id == NO_ID for topic in matching)
     )
-    return {
-        "name": link,
-        "source_id": answer.cluster_id,
-        "topics": topics,
-        "summary": summary(len(followed), needed, settings) + _about_tiers(estimates),
-        "problem": why_no_room(needed, room, settings) if has_ids else _WITHOUT_IDS,
-    }
+    return LinkPlan(
+        name=link,
+        source_id=answer.cluster_id,
+        topics=topics,
+        summary=summary(len(followed), needed, settings) + _about_tiers(estimates),
+        problem=why_no_room(needed, room, settings) if has_ids else _WITHOUT_IDS,
+    )
 
 
 async def all_topics(source: SourceCluster) -> MetadataResponse:
@@ -205,15 +206,15 @@ async def until_room(
         try:
             plan = await look(link, source)
         except (ApiError, ClientError) as refusal:
-            plan = {"problem": str(refusal)}
-        if not plan["problem"]:
-            log.info("link %s follows %s. Next: sprawl-admin link describe %s", link, plan["summary"], link)
-            for problem, count in Counter(row["problem"] for row in plan["topics"] if row["problem"]).items():
+            plan = LinkPlan(link, source_id=None, topics=[], summary="", problem=str(refusal))
+        if not plan.problem:
+            log.info("link %s follows %s. Next: sprawl-admin link describe %s", link, plan.summary, link)
+            for problem, count in Counter(row.problem for row in plan.topics if row.problem).items():
                 log.warning("link %s cannot follow %d of the topics: %s", link, count, problem)
             return
         if not known:
-            log.warning("link %s waits: %s. To change it: sprawl-admin link alter %s", link, plan["problem"], link)
-        tell(known := plan["problem"])
+            log.warning("link %s waits: %s. To change it: sprawl-admin link alter %s", link, plan.problem, link)
+        tell(known := plan.problem)
         await sleep(_EVERY)
 
 

@@ -5,18 +5,30 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
-import msgspec
-
 from sprawl.config.identity import secret_in
-from sprawl.handlers.forwarder import ask_controller
+from sprawl.contract import link_calls
+from sprawl.contract.calls import A, NodeCall, NoQuery, Q
+from sprawl.contract.link_calls import (
+    GapReport,
+    LeastEpochs,
+    LinkProgress,
+    LinkQuery,
+    LowProducer,
+    MirrorGap,
+    MirrorProblem,
+    NewLinkOrder,
+    NodeFindingsQuery,
+    PreparePartitions,
+    Readiness,
+    WrittenEnd,
+)
+from sprawl.contract.link_findings import LinkFinding, NodeFindings, RecordRange
 from sprawl.internal_topics.common_topic import NodeLane
-from sprawl.links.homes.messages import LeaderQuestion, ListWrittenEnds, WrittenEnd, parse
-from sprawl.links.verify.findings import LinkFinding, NodeFindings, RecordRange
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -24,12 +36,11 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.quorum.features import LINKS
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.runtime.late_imports import import_in_thread
-from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
-    from sprawl.links.facts import MirrorGap
     from sprawl.links.orders import LinkOrders
     from sprawl.links.secrets import LinkSecrets
     from sprawl.links.service import LinkService
@@ -44,20 +55,10 @@ log = logging.getLogger(__name__)
 
 _WRITES: Final = "writes"
 _FORWARD: Final = "forward"
-ORDERS: Final = "links"
-"""Internal method of the controller, for all requests about links."""
-PROGRESS: Final = "link-progress"
-"""Internal method of each node, for the partitions that it follows."""
-VERIFY: Final = "link-verify"
-"""Internal method of the controller, which compares both clusters."""
-_NODE_FINDINGS: Final = "link-findings"
-"""Internal method of each node, for its part of that comparison."""
+_LANE: Final = "links"
 FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
 _PAUSE: Final = 1.0
-_PROMOTION: Final = "link-promotion"
-"""Internal method of each node, for the partitions that it leads."""
-_PROMOTION_SECONDS: Final = 15.0
 _ORDER_SECONDS: Final = 10.0
 
 
@@ -77,11 +78,29 @@ class LinksFeature(NodeFeature):
         """Nodes and lanes with a question. Each has its own lane, because producers wait for some answers."""
         node.quorum.subscribe(lambda before, after: self._changed.set())
         node.quorum.on_leadership(lambda in_charge: self._changed.set())
-        metadata.internal_rpc.add(ORDERS, self._order)
-        metadata.internal_rpc.add(VERIFY, self._verify)
-        metadata.internal_rpc.add(_NODE_FINDINGS, self._tell_findings, any_node=True)
-        metadata.internal_rpc.add(PROGRESS, self._progress, any_node=True)
-        metadata.internal_rpc.add(_PROMOTION, self._answer_node, any_node=True)
+        describe, alter, as_node = Operation.DESCRIBE, Operation.ALTER, Operation.CLUSTER_ACTION
+        self._serve_order(link_calls.LIST_LINKS, describe, lambda orders: orders.list_links)
+        self._serve_order(link_calls.DESCRIBE_LINK, describe, lambda orders: orders.describe)
+        self._serve_order(link_calls.PLAN_LINK, alter, lambda orders: orders.plan)
+        self._serve_order(link_calls.CREATE_LINK, alter, lambda orders: orders.create)
+        self._serve_order(link_calls.DELETE_LINK, alter, lambda orders: orders.delete)
+        self._serve_order(link_calls.ALTER_LINK, alter, lambda orders: orders.alter)
+        self._serve_order(link_calls.REFRESH, alter, lambda orders: orders.refresh)
+        self._serve_order(link_calls.PROMOTE, alter, lambda orders: orders.promote)
+        self._serve_order(link_calls.RETURN, alter, lambda orders: orders.homes.return_topics)
+        self._serve_order(link_calls.FAILOVER, alter, lambda orders: orders.homes.fail_over)
+        self._serve_order(link_calls.MARK_STALE, as_node, lambda orders: orders.mark_stale)
+        self._serve_order(link_calls.STOP_MIRROR, as_node, lambda orders: orders.stop_mirror)
+        self._serve_order(link_calls.RAISE_EPOCHS, as_node, lambda orders: orders.raise_epochs)
+        self._serve_verification(link_calls.RECENT, describe, lambda orders: orders.recent)
+        self._serve_verification(link_calls.VERIFY, alter, lambda orders: orders.verify)
+        self._serve_verification(link_calls.COMPARE, alter, lambda orders: orders.compare)
+        self._serve_verification(link_calls.REPORT_GAP, as_node, lambda orders: orders.remember_gap)
+        metadata.calls.serve(link_calls.PROGRESS, self._progress)
+        metadata.calls.serve(link_calls.NODE_FINDINGS, self._node_findings)
+        metadata.calls.serve(link_calls.PREPARE, self._prepare)
+        metadata.calls.serve(link_calls.LOW_PRODUCERS, self._low_producers)
+        metadata.calls.serve(link_calls.WRITTEN_ENDS, self._written_ends)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"links": self._run()}
@@ -100,14 +119,14 @@ class LinksFeature(NodeFeature):
         from sprawl.links.verify.orders import VerifyOrders
         from sprawl.links.verify.verifier import LinkVerifier
 
-        nodes = NodeLane(self._metadata.topic_dependencies, ORDERS, _ORDER_SECONDS)
+        nodes = NodeLane(self._metadata.topic_dependencies, _LANE, _ORDER_SECONDS)
         followers = FollowerServices(
             node.runtime.clock,
             self._raise_epochs,
-            partial(self._mark, "stop", "mirror-stopped"),
+            partial(self._mark, link_calls.STOP_MIRROR, "mirror-stopped"),
             self._metadata.events.note,
             self._follows_start,
-            partial(self._mark, "stale", "mirror-stale"),
+            partial(self._mark, link_calls.MARK_STALE, "mirror-stale"),
             self._report_gap,
         )
         groups = GroupServices(
@@ -131,11 +150,11 @@ class LinksFeature(NodeFeature):
             lambda link, source: survey(self._metadata.controller.ground(), nodes, link, source),
         )
         metadata = self._metadata
-        readers = NodeLane(metadata.topic_dependencies, VERIFY, _ORDER_SECONDS)
+        readers = NodeLane(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)
         verifier = self.verifier = LinkVerifier(
             node.quorum, metadata.controller, node.runtime, self._secrets(), readers, self._findings_of
         )
-        self._verify_orders = VerifyOrders(verifier, metadata.controller, metadata.authorizer, metadata.audit.done)
+        self._verify_orders = VerifyOrders(verifier, metadata.controller, metadata.audit.done)
         self._running.set()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(verifier.run())
@@ -163,7 +182,7 @@ class LinksFeature(NodeFeature):
         addresses = settings.get("bootstrap.servers", "")
         while not node.image().features.get(LINKS):
             try:
-                await self._ask("create", link_name=FIRST_LINK, settings=settings)
+                await self._metadata.calls.ask_controller(link_calls.CREATE_LINK, NewLinkOrder(FIRST_LINK, settings))
             except (ApiError, ClientError) as problem:
                 if isinstance(problem, ApiError) and problem.code is ErrorCode.DUPLICATE_RESOURCE:
                     return  # another node was quicker
@@ -179,7 +198,7 @@ class LinksFeature(NodeFeature):
             log.info("not following %s, because %s", addresses, why)
 
     def _first_settings(self) -> dict[str, str]:
-        """Raises `OSError`, `ValueError`."""
+        """Reads the settings of the first link. Raises `OSError`, `ValueError`."""
         config, read = self._node.config, self._node.runtime.files.read_bytes
         settings: dict[str, str] = {}
         if config.sprawl_follow_config:
@@ -190,8 +209,24 @@ class LinksFeature(NodeFeature):
             settings["bootstrap.servers"] = ",".join(config.sprawl_follow)
         return settings
 
-    async def _order(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Raises `ApiError`."""
+    def _serve_order(
+        self, call: NodeCall[Q, A], right: Operation, method: Callable[[LinkOrders], Callable[[Q], Awaitable[A]]]
+    ) -> None:
+        """Serves a call for users with this right on the cluster, and records changes in the audit."""
+
+        async def answer(requester: Requester, order: Q) -> A:
+            check_access(self._metadata.authorizer, requester, right, CLUSTER)
+            result = await method(await self._link_orders())(order)
+            is_change = right is Operation.ALTER and call is not link_calls.PLAN_LINK
+            if is_change and isinstance(order, LinkQuery) and (topics := order.changed_topics()) is not None:
+                assert call.variant is not None, "each order has a name"
+                acts = [f"{order.link_name}: {call.variant[1]} {topic}".strip() for topic in topics or [""]]
+                self._metadata.audit.done(requester, "links-changed", acts)
+            return result
+
+        self._metadata.calls.serve(call, answer)
+
+    async def _link_orders(self) -> LinkOrders:
         node = self._node
         if self._orders is None:
             await import_in_thread(node.runtime.in_thread, "sprawl.links.orders")
@@ -200,114 +235,93 @@ class LinksFeature(NodeFeature):
             self._orders = LinkOrders(
                 node.quorum,
                 self._metadata.controller,
-                self._metadata.authorizer,
                 node.runtime,
                 lambda: self.service,
                 self._secrets(),
-                NodeLane(self._metadata.topic_dependencies, ORDERS, _ORDER_SECONDS),
+                NodeLane(self._metadata.topic_dependencies, _LANE, _ORDER_SECONDS),
                 self._ask_leader,
-                self._metadata.audit.done,
                 lambda: sorted(number for number, version in node.versions().items() if version.startswith("0.1.")),
             )
-        return await self._orders.do(requester, fields)
+        return self._orders
 
-    async def _verify(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Raises `ApiError`."""
-        if self._node.image().configs.get(ConfigKind.LINK):
-            await self._running.wait()
-        if self._verify_orders is None:
-            check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
-            raise ApiError(
-                ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {fields.get('link_name')!r}; there are: none."
-            )
-        return await self._verify_orders.do(requester, fields)
+    def _serve_verification(
+        self,
+        call: NodeCall[Q, A],
+        right: Operation,
+        method: Callable[[VerifyOrders], Callable[[Requester, Q], Awaitable[A]]],
+    ) -> None:
+        async def answer(requester: Requester, order: Q) -> A:
+            if self._node.image().configs.get(ConfigKind.LINK):
+                await self._running.wait()
+            if self._verify_orders is None:
+                check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
+                name = order.link_name if isinstance(order, LinkQuery) else ""
+                raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: none.")
+            check_access(self._metadata.authorizer, requester, right, CLUSTER)
+            return await method(self._verify_orders)(requester, order)
 
-    async def _tell_findings(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Raises `ApiError`, `ClientError`."""
+        self._metadata.calls.serve(call, answer)
+
+    async def _progress(self, requester: Requester, query: LinkQuery) -> LinkProgress:
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return LinkProgress() if self.service is None else await self.service.progress(query.link_name)
+
+    async def _node_findings(self, requester: Requester, query: NodeFindingsQuery) -> NodeFindings:
+        return await self._service_for(requester).findings(query.link_name, query.only_there)
+
+    async def _prepare(self, requester: Requester, question: PreparePartitions) -> Sequence[Readiness]:
+        return await self._service_for(requester).prepare_change(question)
+
+    async def _low_producers(self, requester: Requester, _: NoQuery) -> list[LowProducer]:
+        return await self._service_for(requester).low_producers()
+
+    async def _written_ends(self, requester: Requester, query: LinkQuery) -> list[WrittenEnd]:
+        return self._service_for(requester).written_ends(query.link_name)
+
+    def _service_for(self, requester: Requester) -> LinkService:
+        """Returns the service for the question of a node. Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        only_there = parse(fields.get("only_there", []), list[RecordRange])
-        findings = await self._findings_of(str(fields["link_name"]), self._node.identity.node_id, only_there)
-        return msgspec.to_builtins(findings)
-
-    async def _findings_of(self, link: str, node: int, only_there: Sequence[RecordRange]) -> NodeFindings:
-        """Raises `ApiError`, `ClientError`."""
-        if node != self._node.identity.node_id:
-            fields = {"link_name": link, "only_there": msgspec.to_builtins(only_there)}
-            answer = await self._node.ask_node(node, _NODE_FINDINGS, fields, _PROMOTION_SECONDS, _NODE_FINDINGS)
-            return parse(answer, NodeFindings)
         if self.service is None:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
-        return await self.service.findings(link, only_there)
+        return self.service
+
+    async def _findings_of(self, link: str, node: int, only_there: Sequence[RecordRange]) -> NodeFindings:
+        query = NodeFindingsQuery(link, list(only_there))
+        return await self._metadata.calls.ask_node(node, link_calls.NODE_FINDINGS, query)
 
     async def _report_gap(self, gap: MirrorGap) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        me = Principal(NODE, str(self._node.identity.node_id))
         try:
-            await ask_controller(
-                self._metadata.controller_client, me, "", VERIFY, order="gap", gap=msgspec.to_builtins(gap)
-            )
+            await self._metadata.calls.ask_controller(link_calls.REPORT_GAP, GapReport(gap))
         except ApiError as refusal:
             if refusal.code is not ErrorCode.INVALID_REQUEST:
                 raise
             log.warning("only an event names a gap of a mirror, because the controller is older: %s", refusal)
 
-    async def _progress(self, requester: Requester, fields: Mapping[str, Any]) -> dict[str, Any]:
-        """Raises `ApiError`."""
-        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        mirrors = self.service
-        if mirrors is None:
-            return {"partitions": [], "written_back": [], "groups": []}
-        return await mirrors.progress(str(fields["link_name"]))
-
-    async def _answer_node(self, requester: Requester, fields: Mapping[str, Any]) -> list[Any]:
-        """Raises `ApiError`."""
-        check_access(self._metadata.authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        return await self._answer(fields)
-
-    async def _answer(self, fields: Mapping[str, Any]) -> list[Any]:
-        """Answers a `LeaderQuestion`. Both are JSON values. Raises `ApiError`."""
-        if self.service is None:
-            raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "no link runs here yet")
-        return await self.service.answer(fields)
-
     async def _written(self, link: str) -> dict[tuple[str, int], int]:
         ends: dict[tuple[str, int], int] = {}
         for node in [broker.id for broker in self._node.image().brokers.values() if not broker.fenced]:
             try:
-                answer = parse(await self._ask_leader(node, ListWrittenEnds(link)), list[WrittenEnd])
+                answer = await self._ask_leader(node, link_calls.WRITTEN_ENDS, LinkQuery(link))
             except (ApiError, ClientError) as problem:  # `link verify` names the groups whose positions wait
                 log.debug("link %s: node %d does not tell what it has written back: %s", link, node, problem)
             else:
                 ends |= {written.place: written.end for written in answer}
         return ends
 
-    async def _ask_leader(self, node: int, question: LeaderQuestion) -> list[Any]:
-        """Returns a node's `_answer`. Raises `ApiError`, `ClientError`."""
-        fields = msgspec.to_builtins(question)
-        if node == self._node.identity.node_id:
-            return await self._answer(fields)
+    async def _ask_leader(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
         lane = next(lane for lane in count() if (node, lane) not in self._asking)
         self._asking.add((node, lane))
         try:
-            answer: list[Any] = await self._node.ask_node(
-                node, _PROMOTION, fields, _PROMOTION_SECONDS, f"{_PROMOTION} {lane}"
-            )
+            return await self._metadata.calls.ask_node(node, call, query, lane=f"{call.name} {lane}")
         finally:
             self._asking.remove((node, lane))
-        return answer
-
-    async def _ask(self, order: str, **fields: Any) -> Any:
-        """Asks the controller as this node. Raises `ApiError`, `ClientError`."""
-        me = Principal(NODE, str(self._node.identity.node_id))
-        return await ask_controller(self._metadata.controller_client, me, "", ORDERS, order=order, **fields)
 
     async def _raise_epochs(self, least: Mapping[TopicIdPartition, int]) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        await self._ask("raise", epochs=[(str(topic_id), index, epoch) for (topic_id, index), epoch in least.items()])
+        epochs = LeastEpochs([(topic_id, index, epoch) for (topic_id, index), epoch in least.items()])
+        await self._metadata.calls.ask_controller(link_calls.RAISE_EPOCHS, epochs)
 
-    async def _mark(self, order: str, event: str, partition: Partition, reason: str) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        await self._ask(order, topic=partition.topic, reason=reason)
+    async def _mark(self, call: NodeCall[MirrorProblem, None], event: str, partition: Partition, reason: str) -> None:
+        await self._metadata.calls.ask_controller(call, MirrorProblem(partition.topic, reason))
         self._metadata.events.note(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:

@@ -8,34 +8,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from enum import StrEnum
 from shlex import join
 from typing import Final
 
-from sprawl.links.verify.findings import LinkAspect, LinkFinding, LinkOutcome, MoveStep, outcomes_of, some_names
-from sprawl.quorum.mirrors import STOP_REASONS, MirrorState
+from msgspec.structs import astuple, replace
+
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_findings import LinkAspect, LinkFinding, LinkOutcome, MoveStep, outcomes_of
+from sprawl.contract.links import LinkAction, LinkAdvice, MirrorProgress
 
 _CURRENT_SECONDS: Final = 5
 _TO_FORWARD: Final = "To move producers, let the link pass their records on."
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class MirrorProgress:
-    """None: unknown."""
-
-    topic: str
-    partitions: int
-    lag: int | None
-    lag_seconds: float | None
-    direct_per_second: float | None
-    stale: bool
-    stopped: str
-    problem: str
-
-    @property
-    def is_quiet(self) -> bool:
-        """Returns True if the mirror is known to be current, and no producer writes at the source."""
-        return self.direct_per_second == 0 and self.lag_seconds is not None and self.lag_seconds < _CURRENT_SECONDS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +29,8 @@ class LinkSituation:
     """True if the source cannot be followed now."""
     has_warnings: bool
     has_promoted: bool
+    excluded: Collection[str]
+    """Topics that the link's settings have stopped."""
     mirrors: Sequence[MirrorProgress]
     groups_at_source: Sequence[str]
     findings: Sequence[LinkFinding] | None
@@ -57,35 +42,24 @@ class LinkSituation:
         return [mirror for mirror in self.mirrors if not mirror.stopped]
 
 
-class LinkAction(StrEnum):
-    NONE = ""
-    RESUME = "resume"
-    REFRESH = "refresh"
-    VERIFY = "verify"
-    FORWARD = "forward"
-    PROMOTE = "promote"
-    DELETE = "delete"
+def next_step(name: str, link: LinkSituation) -> LinkAdvice:
+    advice = _advice(link)
+    if advice.action is LinkAction.NONE:
+        return advice
+    words = ["alter", name, "--set", "writes=forward"] if advice.action is LinkAction.FORWARD else [advice.action, name]
+    if advice.action is LinkAction.PROMOTE and len(advice.topics) == len(link.mirrors):
+        words.append("--all")
+    elif advice.topics:
+        words += ["--topics", ",".join(advice.topics)]
+    return replace(advice, command=f"sprawl-admin link {join(words)}")
 
 
-@dataclass(frozen=True, slots=True)
-class LinkAdvice:
-    text: str
-    action: LinkAction = LinkAction.NONE
-    topics: Sequence[str] = ()
-
-    def command(self, link: str, mirrors: int) -> str:
-        """`mirrors`: the number of all of them."""
-        if self.action is LinkAction.NONE:
-            return ""
-        words = ["alter", link, "--set", "writes=forward"] if self.action is LinkAction.FORWARD else [self.action, link]
-        if self.action is LinkAction.PROMOTE and len(self.topics) == mirrors:
-            words.append("--all")
-        elif self.topics:
-            words += ["--topics", ",".join(self.topics)]
-        return f"sprawl-admin link {join(words)}"
+def _is_quiet(mirror: MirrorProgress) -> bool:
+    """Returns True if the mirror is known to be current, and no producer writes at the source."""
+    return mirror.direct_per_second == 0 and mirror.lag_seconds is not None and mirror.lag_seconds < _CURRENT_SECONDS
 
 
-def next_step(link: LinkSituation) -> LinkAdvice:
+def _advice(link: LinkSituation) -> LinkAdvice:
     if link.is_paused:
         return LinkAdvice("Resume the link.", LinkAction.RESUME)
     if link.has_problem and (link.following or not link.has_promoted):
@@ -104,7 +78,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
     if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
         return _resolve(obstacles)
     compared = set(LinkAspect) - (set() if link.has_compared_records else {LinkAspect.RECORDS})
-    if set(outcomes_of(findings, compared).values()) == {LinkOutcome.EQUAL}:
+    if set(astuple(outcomes_of(findings, compared))) == {LinkOutcome.EQUAL}:
         text = "Move consumers at any time."
     elif mattering := [finding for finding in findings if finding.weight.matters]:
         text = f"Before you move consumers, see the findings: {first_of(mattering)}."
@@ -115,7 +89,7 @@ def _before_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
 
 def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
     before_move = stopping(findings, MoveStep.MOVE_CLIENTS)
-    if quiet := [mirror.topic for mirror in link.mirrors if mirror.is_quiet]:
+    if quiet := [mirror.topic for mirror in link.mirrors if _is_quiet(mirror)]:
         obstacles = list(dict.fromkeys([*before_move, *stopping(findings, MoveStep.PROMOTE)]))
         blocked = concerned_topics(obstacles, quiet)
         ready = [topic for topic in quiet if topic not in blocked]
@@ -129,7 +103,7 @@ def _during_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Li
 
 
 def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> LinkAdvice:
-    """No topic follows."""
+    """Advises when no topic follows."""
     if not link.has_problem:
         if obstacles := stopping(findings, MoveStep.MOVE_CLIENTS):
             return _resolve(obstacles)
@@ -139,7 +113,7 @@ def _after_the_move(link: LinkSituation, findings: Sequence[LinkFinding]) -> Lin
             return LinkAdvice(f"Move the consumers of {some_names(sorted(link.groups_at_source))} to this cluster.")
         if link.has_warnings:
             return LinkAdvice("See the warnings: consumers may still read at the source.")
-    if not link.has_promoted or any(mirror.stopped != STOP_REASONS[MirrorState.EXCLUDED] for mirror in link.mirrors):
+    if not link.has_promoted or any(mirror.topic not in link.excluded for mirror in link.mirrors):
         return LinkAdvice("Some topics no longer follow. `link failover` keeps their copies as ordinary topics.")
     if obstacles := stopping(findings, MoveStep.DELETE):
         return _resolve(obstacles)

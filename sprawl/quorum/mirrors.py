@@ -85,12 +85,12 @@ STOP_REASONS: Final[Mapping[MirrorState, str]] = {
     _S.DIVERGED: "the source's records do not continue this copy",
 }
 _STOP_CODES: Final = {state.value: state for state in STOP_REASONS}
-_STOPS_OF_VERSION_0_1: Final = {
+STOPS_OF_OLDER_NODES: Final = {
     "the link's settings exclude it": _S.EXCLUDED,
     "the topic was deleted at the source, or the link may not see it any more": _S.SOURCE_GONE,
     "the topic was deleted and created again at the source": _S.RECREATED,
 }
-"""Version 0.1 stored these sentences without a code. Its other sentences mean `DIVERGED`."""
+"""Version 0.1 stored these sentences without a code, and 0.3.0 still sends none. Other sentences mean `DIVERGED`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +155,7 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
     code, _, reason = stored.partition(": ")
     if code in _STOP_CODES:
         return _STOP_CODES[code], reason
-    return _STOPS_OF_VERSION_0_1.get(stored, MirrorState.DIVERGED), stored
+    return STOPS_OF_OLDER_NODES.get(stored, MirrorState.DIVERGED), stored
 
 
 def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[str, str]) -> None:

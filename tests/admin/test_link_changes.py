@@ -9,12 +9,13 @@ from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import link
+from sprawl.contract.links import TopicOutcome
 
 
 @pytest.mark.parametrize("action", ["promote", "return"])
 def test_a_pipe_gets_the_rows_and_the_operator_gets_warnings_and_a_closing_line(monkeypatch, action):
     row = {"topic": "orders", "problem": "", "note": ""}
-    monkeypatch.setattr(link, "ask", lambda *_, **__: [{**row, "elsewhere": "topic js: is not copied"}])
+    monkeypatch.setattr(link, "ask", lambda *_, **__: [TopicOutcome(**row, elsewhere="topic js: is not copied")])
     result = CliRunner().invoke(cli.app, ["link", action, "old", "--all", "--yes", "-b", "127.0.0.1:23000"])
     assert json.loads(result.stdout) == [row]
     assert result.stderr.splitlines() == [

@@ -13,8 +13,8 @@ from sprawl.alerts import catalog
 from sprawl.alerts.tiers import TierLagging
 from sprawl.contract.alerts import ALERTS
 from sprawl.contract.diagnosis import Level
+from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.contract.verdicts import VerdictKind
-from sprawl.links.verify.findings import FindingKind, LinkFinding
 from tests.alerts.staged import alert_of, holding, node_with, verdict_of
 from tests.api.asked import asked
 from tools.docs.alerts import prometheus_rule, section
@@ -95,7 +95,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
             "LinkDiffers",
             {
                 "services.mirrors.lasting_findings()": {
-                    "old": [LinkFinding(FindingKind.PAUSED, "link old", "is paused")],
+                    "old": [LinkFinding.of(FindingKind.PAUSED, "link old", "is paused")],
                     "new": [],
                 }
             },

@@ -7,41 +7,44 @@ from uuid import UUID
 import msgspec
 import pytest
 
-from sprawl.links.homes.messages import (
-    ListLowProducers,
-    ListWrittenEnds,
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.link_calls import (
+    LOW_PRODUCERS,
+    PREPARE,
+    WRITTEN_ENDS,
+    LinkQuery,
     NotReady,
     PreparePartitions,
     ReadyToPromote,
     ReadyToReturn,
     WayBackOpen,
-    parse_question,
     parse_readiness,
 )
-from sprawl_protocol.errors import ApiError
 
 TOPIC_ID = UUID(int=7)
 PARTITIONS = {"link_name": "old", "topic_id": str(TOPIC_ID), "partitions": (0, 2)}
 
 
 @pytest.mark.parametrize(
-    ("fields", "question"),
+    ("fields", "call", "question"),
     [
         (
             {**PARTITIONS, "hold": True, "quiet": 60, "force": True},
+            PREPARE,
             PreparePartitions("old", TOPIC_ID, (0, 2), hold=True, quiet=60, force=True),
         ),
         (
             {**PARTITIONS, "hold": False, "returning": True},
+            PREPARE,
             PreparePartitions("old", TOPIC_ID, (0, 2), hold=False, returning=True),
         ),
-        ({"question": "producers"}, ListLowProducers()),
-        ({"question": "written", "link_name": "old"}, ListWrittenEnds("old")),
+        ({"question": "producers"}, LOW_PRODUCERS, NoQuery()),
+        ({"question": "written", "link_name": "old"}, WRITTEN_ENDS, LinkQuery("old")),
     ],
 )
-def test_questions_have_the_fields_of_version_0_1(fields, question) -> None:
-    assert parse_question(fields) == question
-    assert msgspec.to_builtins(question).items() >= fields.items()
+def test_questions_have_the_fields_of_version_0_1(fields, call, question) -> None:
+    assert call.parse_query(fields) == question
+    assert msgspec.to_builtins(call.query_json(question)).items() >= fields.items()
 
 
 @pytest.mark.parametrize(
@@ -63,5 +66,5 @@ def test_answers_have_the_fields_of_version_0_1(fields, ready, answer) -> None:
 
 
 def test_an_answer_without_its_end_is_refused() -> None:
-    with pytest.raises(ApiError, match="`end`"):
+    with pytest.raises(msgspec.ValidationError, match="`end`"):
         parse_readiness({"problem": "", "leader_epoch": 3, "transactional": False}, ReadyToPromote)

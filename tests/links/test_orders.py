@@ -2,37 +2,40 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-from typing import Any
+import pytest
 
-from sprawl.links.orders import LinkOrders
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.runtime.real import RealRuntime
+from sprawl.calls.node_calls import CallUser
+from sprawl.contract.calls import NodeCall, NoQuery
+from sprawl.contract.link_calls import (
+    ALTER_LINK,
+    CREATE_LINK,
+    DELETE_LINK,
+    DESCRIBE_LINK,
+    FAILOVER,
+    AlterLinkOrder,
+    HomeOrder,
+    LinkQuery,
+    NewLinkOrder,
+)
+from sprawl.security.access import Principal
+from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.collectors.watched import watched
 
 
-async def test_the_audit_has_who_changed_a_link() -> None:
-    image = MetadataImage("here", configs={ConfigKind.LINK: {"old": {"bootstrap.servers": "kafka:9092"}}})
-    acts: list[tuple[Any, str, list[str]]] = []
-
-    async def commit(decide: Any) -> None:
-        assert decide(SimpleNamespace(image=image)), "the request changes something"
-
-    anything: Any = SimpleNamespace(
-        image=image, proposed=image, commit=commit, authorize=lambda *_, **__: True, seal=lambda settings: settings
-    )
-    orders = LinkOrders(
-        anything,
-        anything,
-        anything,
-        RealRuntime(),
-        lambda: None,
-        anything,
-        anything,
-        anything,
-        lambda *act: acts.append(act),
-    )
-    ann: Any = SimpleNamespace(principal="User:ann", client_host="10.0.0.1")
-    await orders.do(ann, {"order": "list"})
-    await orders.do(ann, {"order": "alter", "link_name": "old", "settings": {"paused": "true"}})
-    await orders.do(ann, {"order": "delete", "link_name": "old"})
-    assert acts == [(ann, "links-changed", ["old: alter"]), (ann, "links-changed", ["old: delete"])]
+async def test_the_audit_has_who_changed_a_link(tmp_path, monkeypatch) -> None:
+    ann, acts = CallUser(Principal("User", "ann")), []
+    async with watched(tmp_path) as world:
+        metadata = world.built[0].metadata
+        monkeypatch.setattr(metadata.audit, "done", lambda user, *act: acts.append((user.principal, *act)))
+        settings = {"bootstrap.servers": f"127.0.0.1:{world.node.addresses[0][2]}", "paused": "true"}
+        ask = metadata.calls.ask_controller
+        await ask(CREATE_LINK, NewLinkOrder("old", settings), ann)
+        await ask(DESCRIBE_LINK, LinkQuery("old"), ann)
+        await ask(FAILOVER, HomeOrder("old", [], plan=True), ann)
+        for plan in (True, False):
+            await ask(ALTER_LINK, AlterLinkOrder("old", {"bytes.per.second": "5000000"}, plan), ann)
+        await ask(DELETE_LINK, LinkQuery("old"), ann)
+        with pytest.raises(ApiError) as refusal:
+            await ask(NodeCall[NoQuery, None]("links", variant=("order", "of a later release")), NoQuery(), ann)
+    assert acts == [(ann.principal, "links-changed", [f"old: {order}"]) for order in ("create", "alter", "delete")]
+    assert refusal.value.code is ErrorCode.INVALID_REQUEST

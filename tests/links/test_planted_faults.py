@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from sprawl.links.verify.findings import FindingKind
+from sprawl.contract.link_findings import FindingKind
 from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol.errors import ApiError
@@ -178,8 +178,8 @@ def test_a_partition_stands(where: str, old: str, new: str) -> None:
             await pair.write(pair.at_source, 5)
             assert f"records-behind topic {TOPIC}: 5 records" in str(await mattering(pair))
             assert await is_lagging(pair)
-            (partition,) = (await services_of(pair).mirrors.service.progress("source"))["partitions"]
-            assert partition["problem"]
+            (partition,) = (await services_of(pair).mirrors.service.progress("source")).partitions
+            assert partition.problem
 
     tell(story)
 

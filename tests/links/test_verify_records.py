@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from sprawl.links.verify.findings import RecordRange
+from sprawl.contract.link_findings import RecordRange
 from sprawl.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
 from sprawl_protocol.batches import empty_batch, read_header
 from sprawl_protocol.compression import Codec

@@ -8,11 +8,9 @@ from typing import Any
 import msgspec
 import pytest
 
-from sprawl.handlers.forwarder import ask_controller
-from sprawl.links.verify.findings import FindingKind, LinkVerification
-from sprawl.node.links_feature import VERIFY
+from sprawl.contract.link_findings import FindingKind, LinkVerification
 from sprawl.quorum.image import ConfigKind
-from sprawl.security.access import NODE, Operation, Principal, ResourceType
+from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.messages import AclCreation, CreateAclsRequest
 from tests.links.test_operators_simulated import NOW, Pair, tell
@@ -33,9 +31,10 @@ def services_of(pair: Pair) -> Any:
 
 
 async def verify(pair: Pair, order: str = "verify", **fields: Any) -> LinkVerification:
-    client = services_of(pair).metadata.controller_client
-    asking = ask_controller(client, Principal(NODE, "1"), "", VERIFY, order=order, link_name="source", **fields)
-    return msgspec.convert(await pair.copy.up[0].machine.run(asking), LinkVerification)
+    calls = services_of(pair).metadata.calls
+    call = calls.served[f"link-verify {order}"]
+    query = call.parse_query(msgspec.to_builtins({"link_name": "source", **fields}))
+    return await pair.copy.up[0].machine.run(calls.ask_controller(call, query))
 
 
 async def mattering(pair: Pair, **fields: Any) -> list[str]:
@@ -202,7 +201,7 @@ def test_the_lag_of_an_idle_topic_is_known_after_its_return() -> None:
         await order_until_done(pair.copy, "return", topics=[TOPIC], plan=False)
         await asyncio.sleep(2)
         progress = await pair.copy.up[0].machine.run(services_of(pair).mirrors.service.progress("source"))
-        assert [partition["source_end"] for partition in progress["partitions"]] == [100]
+        assert [partition.source_end for partition in progress.partitions] == [100]
 
     tell(story)
 
@@ -225,7 +224,7 @@ def test_a_mirror_with_a_late_start_has_a_note() -> None:
         await pair.follow(start="latest")
         await pair.until((5, await pair.write(pair.at_source)))
         (note,) = (await verify(pair)).findings
-        assert (note.kind, note.text[:20]) == (FindingKind.NOTE, "the oldest 5 records")
+        assert (note.kind, note.cause[:20]) == (FindingKind.NOTE, "the oldest 5 records")
 
     tell(story)
 
@@ -250,11 +249,7 @@ def test_offsets_keep_their_side_through_a_restart() -> None:
 def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
     async def story(both: TwoClusters) -> None:
         async def ask(order: str, **fields: Any) -> LinkVerification:
-            member = both.copy.up[0]
-            client = member.node.services.metadata.controller_client
-            me = Principal(NODE, str(member.node_id))
-            asking = ask_controller(client, me, "", VERIFY, order=order, link_name="source", **fields)
-            return msgspec.convert(await member.machine.run(asking), LinkVerification)
+            return await verify(both, order, **fields)
 
         for name in "abcdef":
             await MovingGroup(both.at_source, name).commit(1)

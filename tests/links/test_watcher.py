@@ -125,5 +125,5 @@ async def test_the_plan_of_a_link_leaves_out_delay_topics(
     monkeypatch.setattr(source, "_client", AsyncMock(return_value=broker))
     ground: Any = SimpleNamespace(image=Cluster().image, broker=SimpleNamespace(log_diskless_enable=True))
     plan = await survey(ground, AsyncMock(), "old", source)
-    assert plan["summary"].startswith(followed)
-    assert ("delivers them to invoices" in plan["topics"][0]["problem"]) == bool(target)
+    assert plan.summary.startswith(followed)
+    assert ("delivers them to invoices" in plan.topics[0].problem) == bool(target)

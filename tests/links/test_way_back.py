@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from sprawl.contract.link_calls import LeftBehind
 from sprawl.links.writes.way_back import (
-    LeftBehind,
     LinkedBatch,
     NoWayBackError,
     WayBack,

@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from sprawl.contract.link_calls import LeftBehind
 from sprawl.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -177,8 +178,8 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
         while not (written and written[0]["stopped"]):
             await asyncio.sleep(0.2)
             services = moved.copy.up[0].node.services
-            written = (await services.mirrors.service.progress(LINK))["written_back"]
-        assert written[0]["left_behind"] == {"first": first, "count": 2}
+            written = (await services.mirrors.service.progress(LINK)).written_back
+        assert written[0].left_behind == LeftBehind(first, 2)
         assert list(services.mirrors.service.left_behind()) == [(TOPIC, 0)]
 
     tell(story)

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from typing import Any
 
-from sprawl.links.verify.findings import (
+import msgspec
+
+from sprawl.contract.link_calls import DESCRIBE_LINK, PROGRESS
+from sprawl.contract.link_findings import (
     FindingKind,
     LinkAspect,
     LinkFinding,
     LinkVerification,
     MoveStep,
     RecordRange,
+    outcomes_of,
     unchecked,
 )
+from sprawl.contract.links import TopicOutcome
 from sprawl.links.verify.groups import refusal_finding
 from sprawl.operations.links import (
     obstacles_of,
-    outcomes_in,
     verification_report,
     with_findings,
     with_losses,
@@ -38,6 +42,12 @@ LINK: dict[str, Any] = {
 }
 
 
+def described(link: dict[str, Any], nodes: list[dict[str, Any]], *others: Any) -> dict[str, Any]:
+    """Describes a link from the JSON of version 0.3.0."""
+    progress = [PROGRESS.parse_answer(node) for node in nodes]
+    return msgspec.to_builtins(with_progress(DESCRIBE_LINK.parse_answer(link), progress, *others))
+
+
 def partition(end: int, source_end: int | None, **given: Any) -> dict[str, Any]:
     told = {"topic": "orders", "partition": 0, "end": end, "source_end": source_end, "problem": ""}
     return {**told, "seconds": 0, "direct": 0, **given}
@@ -45,7 +55,7 @@ def partition(end: int, source_end: int | None, **given: Any) -> dict[str, Any]:
 
 def lag(*partitions: dict[str, Any], silent: tuple[int, ...] = ()) -> int | None:
     told = [{"partitions": [each], "written_back": [], "groups": []} for each in partitions]
-    found = {each["topic"]: each["lag"] for each in with_progress(LINK, told, silent)["topics"]}
+    found = {each["topic"]: each["lag"] for each in described(LINK, told, silent)["topics"]}
     assert found["gone"] is None
     return found["orders"]
 
@@ -65,7 +75,7 @@ def test_the_next_step_leads_through_a_move() -> None:
     def step(*parts: dict[str, Any], at_source: bool = False, **link: Any) -> str:
         groups = [{"group": "billing", "at_source": at_source, "here": False}]
         told = [{"partitions": parts, "written_back": [], "groups": groups}]
-        found = with_progress({**LINK, "settings": {"writes": "forward"}, **link}, told, (), [])["next_step"]
+        found = described({**LINK, "settings": {"writes": "forward"}, **link}, told, (), [])["next_step"]
         return str(found["command"] or found["text"])
 
     assert step(partition(5, 5), settings={}) == "sprawl-admin link alter old --set writes=forward"
@@ -76,10 +86,14 @@ def test_the_next_step_leads_through_a_move() -> None:
     assert "link failover" in step(partition(5, 5), problem="no answer")
     assert step(topics={}, promoted=["orders"], at_source=True).startswith("Move the consumers of billing")
     assert step(topics={}, promoted=["orders"]) == "sprawl-admin link delete old"
+    moved = {"promoted": ["orders"], "topics": {"x": "in any words"}}
+    assert step(**moved, excluded=["x"]) == "sprawl-admin link delete old" != step(**moved, excluded=[])
+    of_older_controller = {"x": "the link's settings exclude it"}
+    assert step(promoted=["orders"], topics=of_older_controller) == "sprawl-admin link delete old"
 
 
-NO_RIGHT = LinkFinding(FindingKind.GROUP_NOT_COPIED, "group billing", "is not copied", "grant DESCRIBE")
-GAP = LinkFinding(FindingKind.RECORDS_MISSING, "topic orders", "has a gap", "", ("orders",))
+NO_RIGHT = LinkFinding.of(FindingKind.GROUP_NOT_COPIED, "group billing", "is not copied", "grant DESCRIBE")
+GAP = LinkFinding.of(FindingKind.RECORDS_MISSING, "topic orders", "has a gap", "", ("orders",))
 
 
 def test_no_step_is_proposed_that_a_finding_stops() -> None:
@@ -87,7 +101,7 @@ def test_no_step_is_proposed_that_a_finding_stops() -> None:
         parts = [partition(5, 5), partition(5, 5, topic="other")]
         nodes = [{"partitions": parts, "written_back": [], "groups": []}]
         link = {**LINK, "settings": {"writes": "forward"}, "topics": {"orders": "", "other": ""}, **link}
-        return str(with_progress(link, nodes, (), findings)["next_step"]["command"]).removeprefix("sprawl-admin link ")
+        return str(described(link, nodes, (), findings)["next_step"]["command"]).removeprefix("sprawl-admin link ")
 
     assert step([]) == "promote old --all"
     assert step(None) == step([NO_RIGHT]) == step([GAP], settings={}) == "verify old"
@@ -98,12 +112,12 @@ def test_no_step_is_proposed_that_a_finding_stops() -> None:
 def test_consumers_may_move_at_any_time_only_if_everything_is_known_to_be_equal() -> None:
     def text(findings: list[LinkFinding], all_compared_ms: int | None) -> str:
         nodes = [{"partitions": [partition(5, 5)], "written_back": [], "groups": []}]
-        return str(with_progress(LINK, nodes, (), findings, all_compared_ms)["next_step"]["text"])
+        return str(described(LINK, nodes, (), findings, all_compared_ms)["next_step"]["text"])
 
     assert text([], 1).startswith("Move consumers at any time.")
     assert "the content of the records is not compared yet" in text([], None)
     for kind in FindingKind:
-        finding = LinkFinding(kind, "topic other", "has something", topics=("other",))
+        finding = LinkFinding.of(kind, "topic other", "has something", topics=("other",))
         assert text([finding], 1).startswith("Move consumers") is not finding.weight.matters
 
 
@@ -111,14 +125,16 @@ def test_an_aspect_is_equal_only_if_it_was_compared() -> None:
     def outcomes(verification: LinkVerification) -> dict[str, str]:
         report = verification_report(verification)
         if not verification.unread:
-            assert outcomes_in(report["findings"]) == report["outcomes"], "as the command derives them"
-        return {aspect: outcome for aspect, outcome in report["outcomes"].items() if outcome != "equal"}
+            assert outcomes_of(report.findings, LinkAspect) == report.outcomes, "as the command derives them"
+        return {
+            aspect: outcome for aspect, outcome in msgspec.to_builtins(report.outcomes).items() if outcome != "equal"
+        }
 
-    assert outcomes(LinkVerification([LinkFinding(FindingKind.NOTE, "quotas", "are not copied")])) == {}
+    assert outcomes(LinkVerification([LinkFinding.of(FindingKind.NOTE, "quotas", "are not copied")])) == {}
     assert outcomes(LinkVerification([], [RecordRange("orders", 0, 0, 5)])) == {"records": "unknown"}
     late = [unchecked(aspect, "something", "no answer") for aspect in (LinkAspect.RECORDS, LinkAspect.SETTINGS)]
     assert outcomes(LinkVerification([GAP, *late])) == {"records": "different", "settings": "unknown"}
-    silent = LinkFinding(FindingKind.SOURCE_UNREACHABLE, "link old", "no answer")
+    silent = LinkFinding.of(FindingKind.SOURCE_UNREACHABLE, "link old", "no answer")
     assert outcomes(LinkVerification([silent])) == dict.fromkeys(LinkAspect, "unknown")
     assert obstacles_of(LinkVerification(late, mirrors=["orders"]), MoveStep.PROMOTE) == late
 
@@ -133,25 +149,25 @@ def test_a_step_is_refused_only_for_the_topics_that_it_changes() -> None:
 
 
 def test_only_a_group_that_is_known_to_read_a_topic_stops_its_promotion() -> None:
-    reader = LinkFinding(FindingKind.GROUP_NOT_COPIED, "group shipping", "has no position here", "", ("orders",))
+    reader = LinkFinding.of(FindingKind.GROUP_NOT_COPIED, "group shipping", "has no position here", "", ("orders",))
     verification = LinkVerification([refusal_finding("foreign", ErrorCode.GROUP_AUTHORIZATION_FAILED), reader])
     verification.mirrors = ["orders", "other"]
     assert obstacles_of(verification, MoveStep.PROMOTE, ["orders"]) == [reader]
     assert not obstacles_of(verification, MoveStep.PROMOTE, ["other"])
-    (row,) = with_findings([{"topic": "other", "problem": "", "note": ""}], verification, [])
-    assert row["note"].startswith("group foreign: its positions are not copied")
+    (row,) = with_findings([TopicOutcome("other", "", "")], verification, [])
+    assert row.note.startswith("group foreign: its positions are not copied")
 
 
 def test_a_forced_step_still_shows_the_findings() -> None:
-    rows = [{"topic": "other", "problem": "", "note": "no way back"}]
+    rows = [TopicOutcome("other", "", "no way back")]
     (row,) = with_findings(rows, LinkVerification([GAP, NO_RIGHT]), [])
-    assert (row["note"], row["elsewhere"]) == (f"no way back; {NO_RIGHT}", str(GAP))
-    assert with_findings(rows, LinkVerification([NO_RIGHT]), [NO_RIGHT])[0]["problem"] == str(NO_RIGHT)
+    assert (row.note, row.elsewhere) == (f"no way back; {NO_RIGHT}", str(GAP))
+    assert with_findings(rows, LinkVerification([NO_RIGHT]), [NO_RIGHT])[0].problem == str(NO_RIGHT)
 
 
 def test_the_plan_of_a_failover_tells_the_loss_as_far_as_it_is_known() -> None:
     def note(*parts: dict[str, Any]) -> str:
-        return str(with_losses([{"topic": "orders", "note": ""}], [{"partitions": parts}])[0]["note"])
+        return with_losses([TopicOutcome("orders", "")], [PROGRESS.parse_answer({"partitions": parts})])[0].note
 
     assert "unknown" in note()
     assert "`link promote` would lose none" in note(partition(5, 9))
@@ -163,7 +179,7 @@ def test_groups_are_told_with_the_side_on_which_they_read() -> None:
         {"group": name, "at_source": at_source, "here": here}
         for name, at_source, here in (("a", True, False), ("b", False, True), ("c", True, True), ("d", False, False))
     ]
-    found = with_progress(LINK, [{"partitions": [], "written_back": [], "groups": groups}])["groups"]
+    found = described(LINK, [{"partitions": [], "written_back": [], "groups": groups}])["groups"]
     assert [(each["group"], each["reads"]) for each in found] == [
         ("a", "source"),
         ("b", "here"),
@@ -179,7 +195,7 @@ def written(at: int, *, source_end: int = 7, **given: Any) -> dict[str, Any]:
 
 def test_a_topic_that_was_left_behind_has_the_command_that_copies_its_records() -> None:
     def told(*parts: dict[str, Any]) -> list[dict[str, Any]]:
-        return with_progress(LINK, [{"partitions": [], "written_back": [each], "groups": []} for each in parts])[
+        return described(LINK, [{"partitions": [], "written_back": [each], "groups": []} for each in parts])[
             "written_back"
         ]
 

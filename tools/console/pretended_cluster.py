@@ -24,8 +24,9 @@ from sprawl.console.pages import console_pages
 from sprawl.contract.diagnosis import (
     Level,
 )
+from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
+from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.contract.verdicts import Verdict, VerdictKind
-from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.operations.links import summary, with_progress
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
 from sprawl.reporting.node_load import NodeLoad, costliest
@@ -134,8 +135,10 @@ class PretendedCluster:
             "/v1/balancer": self._balancer,
             "/v1/balancer/history": lambda limit=50: self._balancer()["plan"]["moves"],
             "/v1/forecast": self._forecast,
-            "/v1/links": lambda: [summary(LINK)],
-            "/v1/links/{name}": lambda name: with_progress(LINK, LINKED, (), [LINK_FINDING]),
+            "/v1/links": lambda: [msgspec.to_builtins(summary(LINK))],
+            "/v1/links/{name}": lambda name: json.loads(
+                msgspec.json.encode(with_progress(LINK, LINKED, (), [LINK_FINDING]))
+            ),
             "/v1/connectors": lambda: [CONNECTOR],
             "/v1/acls": lambda: ACLS,
             "/v1/rights": lambda **_: RIGHTS,
@@ -555,35 +558,26 @@ SCHEMA: Final = {
     "id": 7,
     "schema": '{"type":"record","name":"Order","fields":[{"name":"total","type":"double"}]}',
 }
-LINK: Final = {
-    "name": "old",
-    "settings": {"bootstrap.servers": "kafka-1:9092"},
-    "source_id": "MkU3OEVBNTcwNTJENDM2Qg",
-    "looked_at": None,
-    "problem": "",
-    "topics": {"orders.placed": "", "gone": "the topic was deleted at the source"},
-    "stale": {},
-    "refusals": {},
-    "promoted": [],
-    "left_out": {"payments": "a topic with this name exists here"},
-}
-LINK_FINDING: Final = LinkFinding(FindingKind.NOTE, "quotas", "the 2 of the source are not copied", "use `quota alter`")
+LINK: Final = KnownLink(
+    name="old",
+    settings={"bootstrap.servers": "kafka-1:9092"},
+    source_id="MkU3OEVBNTcwNTJENDM2Qg",
+    looked_at=None,
+    problem="",
+    topics={"orders.placed": "", "gone": "the topic was deleted at the source"},
+    stale={},
+    refusals={},
+    promoted=[],
+    left_out={"payments": "a topic with this name exists here"},
+)
+LINK_FINDING: Final = LinkFinding.of(
+    FindingKind.NOTE, "quotas", "the 2 of the source are not copied", "use `quota alter`"
+)
 LINKED: Final = [
-    {
-        "partitions": [
-            {
-                "topic": "orders.placed",
-                "partition": 0,
-                "end": 7,
-                "source_end": 4321,
-                "problem": "",
-                "seconds": 2.5,
-                "direct": 120,
-            }
-        ],
-        "written_back": [],
-        "groups": [{"group": "orders-reader", "at_source": True, "here": False}],
-    }
+    LinkProgress(
+        [FollowedPartition("orders.placed", 0, 7, 4321, "", 2.5, 120)],
+        groups=[GroupSides("orders-reader", True, False)],
+    )
 ]
 CONNECTOR: Final = {
     "name": "orders-to-search",

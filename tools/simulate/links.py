@@ -7,10 +7,10 @@ import random
 from itertools import product
 from typing import Any, Final, NamedTuple
 
-from sprawl.handlers.forwarder import ask_controller
-from sprawl.node.links_feature import FIRST_LINK, ORDERS
+import msgspec
+
+from sprawl.node.links_feature import FIRST_LINK
 from sprawl.objects.opening import OpenStore, open_store
-from sprawl.security.access import NODE, Principal
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -97,9 +97,9 @@ async def order(cluster: SimulatedCluster, name: str, **given: Any) -> Any:
     for member in cluster.world.driver.runtime.rng.sample(cluster.up, len(cluster.up)):
         services = None if member.node is None else member.node.services
         if services is not None:
-            me = Principal(NODE, str(member.node_id))
-            asking = ask_controller(services.metadata.controller_client, me, "", ORDERS, order=name, **given)
-            return await member.machine.run(asking)
+            call = services.metadata.calls.served[f"links {name}"]
+            asking = services.metadata.calls.ask_controller(call, call.parse_query(given))
+            return msgspec.to_builtins(await member.machine.run(asking))
     raise NotConnectedError("no node is up")
 
 

@@ -4,23 +4,43 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 from urllib.parse import quote
 
 import typer
+from msgspec import UNSET
+from msgspec.structs import asdict, replace
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
-from sprawl.admin.output import say, visible
+from sprawl.admin.output import Cells, flat_rows, say, visible
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.config.named_files import read_file
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_findings import LinkAspect, LinkFindingRow, MoveStep, RecordRange, outcomes_of
+from sprawl.contract.links import (
+    LinkChanges,
+    LinkDetails,
+    LinkName,
+    LinkPause,
+    LinkPlan,
+    LinkSummary,
+    MirrorProgress,
+    NewLink,
+    RangesToCompare,
+    TopicOutcome,
+    TopicsToFailOver,
+    TopicsToPromote,
+    TopicsToRefresh,
+    TopicsToReturn,
+    TopicsToVerify,
+    VerificationReport,
+)
 from sprawl.links.client_file import link_settings_of
-from sprawl.links.verify.findings import some_names
 from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE
-from sprawl.operations.links import outcomes_in
 
 _SIDES: Final = {
     "source": "read at the source",
@@ -75,14 +95,15 @@ def link_create(
     """
     chosen = {"topics.include": topics, "topics.exclude": exclude, **settings_in(settings or ())}
     wanted = {**_source(source), **{key: value for key, value in chosen.items() if value}}
-    body = {"name": name, "settings": wanted, "plan": not yes}
-    answer = ask(where, "POST", "/v1/links", body, least_seconds=_PATIENCE)
+    body = NewLink(name, wanted, plan=not yes)
     if yes:
-        report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [answer], output)
+        link = ask(where, "POST", "/v1/links", body, _PATIENCE, answer=LinkDetails)
+        report(f"{name} follows {source}; `sprawl-admin link describe {name}` shows the progress", [link], output)
         return
-    show_rows(answer["topics"], output)
-    typer.echo(answer["summary"], err=True)
-    typer.echo(answer["problem"] or "nothing is followed yet; --yes does it", err=True)
+    plan = ask(where, "POST", "/v1/links", body, _PATIENCE, answer=LinkPlan)
+    show_rows(plan.topics, output)
+    typer.echo(plan.summary, err=True)
+    typer.echo(plan.problem or "nothing is followed yet; --yes does it", err=True)
 
 
 def _source(typed: str) -> dict[str, str]:
@@ -107,7 +128,7 @@ def link_list(where: NodeTarget, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin link list`
     """
-    show_rows(ask(where, "GET", "/v1/links"), output)
+    show_rows(ask(where, "GET", "/v1/links", answer=list[LinkSummary]), output)
 
 
 @app.command("describe")
@@ -116,44 +137,56 @@ def link_describe(where: NodeTarget, name: Name, output: OutputOption = None) ->
 
     Example: `sprawl-admin link describe old`
     """
-    link: dict[str, Any] = ask(where, "GET", _path(name))
+    link = ask(where, "GET", _path(name), answer=LinkDetails)
+    show(link, output, link.topics, facts=_as_texts(link), narrow=_narrow_cells)
     if not for_people(output):
-        show(link, output, "topics")
         return
-    step = link.pop("next_step")
-    findings = link.pop("findings", None) or []
-    show(_as_texts(link), output, "topics", wide=("stale",))
-    if findings:
+    step = link.next_step
+    if findings := link.findings:
         say("")
-        for finding in [finding for finding in findings if finding["matters"]][:_SHOWN_FINDINGS]:
-            say(_line(finding))
+        for finding in [finding for finding in findings if finding.matters][:_SHOWN_FINDINGS]:
+            say(visible(str(finding)))
         say(f"{_counts(findings)}; `sprawl-admin link verify {name}` lists all")
-    commands = [step["command"], *(command for topic in link["written_back"] for command in topic["next_steps"])]
-    say(f"\nnext: {visible(step['text'])}")
+    commands = [step.command, *(command for topic in link.written_back for command in topic.next_steps)]
+    say(f"\nnext: {visible(step.text)}")
     for command in filter(None, commands):
         say(f"  {visible(command)}")
 
 
-def _as_texts(link: Mapping[str, Any]) -> dict[str, Any]:
+def _as_texts(link: LinkDetails) -> Cells:
     """Returns a link with one line for each field but its topics, and without empty fields."""
-    settings = sorted(link["settings"].items())
-    groups = {side: [group["group"] for group in link["groups"] if group["reads"] == side] for side in _SIDES}
-    late = [topic for topic in link["written_back"] if topic["problem"] or topic["lag"] != 0]
-    written_back = [f"{len(link['written_back']) - len(late)} up to date"] if link["written_back"] else []
-    written_back += [f"{topic['topic']}: " + (topic["problem"] or f"{topic['lag']} records to go") for topic in late]
+    settings = sorted(link.settings.items())
+    groups = {side: [group.group for group in link.groups if group.reads == side] for side in _SIDES}
+    late = [topic for topic in link.written_back if topic.problem or topic.lag != 0]
+    written_back = [f"{len(link.written_back) - len(late)} up to date"] if link.written_back else []
+    written_back += [f"{topic.topic}: " + (topic.problem or f"{topic.lag} records to go") for topic in late]
     texts = {
-        **link,
-        "looked_at": utc(link["looked_at"]),
-        "all_compared_at": link.get("all_compared_at") and utc(link["all_compared_at"]),
+        "name": link.name,
         "settings": " ".join(f"{key}={'(PEM)' if value.startswith(_PEM) else value}" for key, value in settings),
-        "groups": "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names),
+        "source_id": link.source_id,
+        "looked_at": utc(link.looked_at),
+        "problem": link.problem,
+        "promoted": some_names(link.promoted),
+        "warnings": ", ".join(link.warnings),
         "written_back": "; ".join(written_back),
-        "left_out": "; ".join(f"{topic['topic']}: {topic['reason']}" for topic in link["left_out"]),
-        "promoted": some_names(link["promoted"]),
-        "warnings": ", ".join(link["warnings"]),
-        "without_login": ", ".join(link["without_login"]),
+        "left_out": "; ".join(f"{topic.topic}: {topic.reason}" for topic in link.left_out),
+        "groups": "; ".join(f"{_SIDES[side]}: {', '.join(names)}" for side, names in groups.items() if names),
+        "without_login": ", ".join(link.without_login),
+        "all_compared_at": link.all_compared_at and utc(link.all_compared_at),
     }
-    return {key: value for key, value in texts.items() if value or key == "topics"}
+    return {key: value for key, value in texts.items() if value}
+
+
+def _narrow_cells(mirror: MirrorProgress) -> Cells:
+    return {
+        "topic": mirror.topic,
+        "partitions": mirror.partitions,
+        "lag": mirror.lag,
+        "lag_seconds": mirror.lag_seconds,
+        "direct_per_second": mirror.direct_per_second,
+        "stopped": mirror.stopped,
+        "problem": mirror.problem,
+    }
 
 
 @app.command("verify")
@@ -178,55 +211,57 @@ def link_verify(
 
     Example: `sprawl-admin link verify old`
     """
-    scope = {"topics": _names(topics)}
-    body = {**scope, "accept_gaps": accept_gaps, **({"accept": accept} if accept else {})}
-    result = ask(where, "POST", f"{_path(name)}/verify", body, least_seconds=2 * _PATIENCE)
+    result = _verify(where, name, TopicsToVerify(_names(topics), accept_gaps, accept or []))
     if not quick:
-        result = _compare_all(where, name, scope, result)
-    findings = sorted(result["findings"], key=lambda finding: not finding["matters"])
+        result = _compare_all(where, name, _names(topics), result)
+    findings = sorted(result.findings, key=lambda finding: not finding.matters)
     if for_people(output):
         for finding in findings:
-            say(f"{'MATTERS' if finding['matters'] else 'note   '}  {_line(finding)}")
-        records = "the last records of partitions" if quick else f"{result['equal_records']:,} equal records"
-        if outcomes := result.get("outcomes"):  # older nodes do not tell them
-            say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in outcomes.items()))
-        say(f"compared {result['topics']:,} topics, {result['groups']:,} groups and {records}: {_counts(findings)}")
-        if quick and result["unread"]:
+            say(f"{'MATTERS' if finding.matters else 'note   '}  {visible(str(finding))}")
+        records = "the last records of partitions" if quick else f"{result.equal_records:,} equal records"
+        if result.outcomes is not UNSET:
+            say(", ".join(f"{aspect}: {outcome}" for aspect, outcome in asdict(result.outcomes).items()))
+        say(f"compared {result.topics:,} topics, {result.groups:,} groups and {records}: {_counts(findings)}")
+        if quick and result.unread:
             say("The other records are not compared. Before you move consumers, run this command without --quick.")
     else:
-        show({**result, "findings": findings}, output, "findings")
-    if any(finding["matters"] for finding in findings):
+        show(replace(result, findings=findings), output, flat_rows(findings, output, _finding_cells))
+    if any(finding.matters for finding in findings):
         raise typer.Exit(UNHEALTHY)
 
 
-def _compare_all(where: NodeTarget, name: str, scope: Mapping[str, Any], inventory: dict[str, Any]) -> dict[str, Any]:
+def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationReport:
+    return ask(where, "POST", f"{_path(name)}/verify", body, 2 * _PATIENCE, answer=VerificationReport)
+
+
+def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: VerificationReport) -> VerificationReport:
     """Compares the unread records. Returns the inventory with their findings: a new one if that has taken long."""
-    if resumed := inventory.get("resumed_offsets"):
+    if resumed := inventory.resumed_offsets:
         typer.echo(f"an interrupted run has compared {resumed:,} offsets; this one goes on from there", err=True)
-    unread = inventory["unread"]
+    unread = inventory.unread
     total = _offsets_in(unread)
     began = reported = time.monotonic()
     equal = 0
-    findings: list[dict[str, Any]] = []
+    findings: list[LinkFindingRow] = []
     while unread:
-        body = {"ranges": unread[:_RANGES_AT_ONCE]}
-        part = ask(where, "POST", f"{_path(name)}/compare", body, least_seconds=_PATIENCE)
-        unread = part["unread"] + unread[_RANGES_AT_ONCE:]
-        equal += part["equal_records"]
-        findings += [finding for finding in part["findings"] if finding not in findings]
+        body = RangesToCompare(unread[:_RANGES_AT_ONCE])
+        part = ask(where, "POST", f"{_path(name)}/compare", body, _PATIENCE, answer=VerificationReport)
+        unread = part.unread + unread[_RANGES_AT_ONCE:]
+        equal += part.equal_records
+        findings += [finding for finding in part.findings if finding not in findings]
         now = time.monotonic()
         if unread and now - reported >= _QUIET_SECONDS:
             reported = now
             typer.echo(_progress(total, _offsets_in(unread), now - began), err=True)
     if time.monotonic() - began >= _QUIET_SECONDS:
-        inventory = ask(where, "POST", f"{_path(name)}/verify", scope, least_seconds=_PATIENCE)
-    findings = inventory["findings"] + [finding for finding in findings if finding not in inventory["findings"]]
-    outcomes = {"outcomes": outcomes_in(findings)} if "outcomes" in inventory else {}
-    return {**inventory, "findings": findings, "equal_records": equal, "unread": [], **outcomes}
+        inventory = _verify(where, name, TopicsToVerify(topics))
+    findings = inventory.findings + [finding for finding in findings if finding not in inventory.findings]
+    outcomes = UNSET if inventory.outcomes is UNSET else outcomes_of(findings, LinkAspect)
+    return replace(inventory, findings=findings, equal_records=equal, unread=[], outcomes=outcomes)
 
 
-def _offsets_in(ranges: Sequence[Mapping[str, Any]]) -> int:
-    return sum(offsets["end"] - offsets["start"] for offsets in ranges)
+def _offsets_in(ranges: Sequence[RecordRange]) -> int:
+    return sum(offsets.end - offsets.start for offsets in ranges)
 
 
 def _progress(total: int, left: int, seconds: float) -> str:
@@ -234,12 +269,21 @@ def _progress(total: int, left: int, seconds: float) -> str:
     return f"{left:,} offsets are still to be compared{estimate}; --quick leaves them out"
 
 
-def _line(finding: Mapping[str, Any]) -> str:
-    return visible(f"{finding['subject']}: {finding['text']}" + (f"; {finding['remedy']}" if finding["remedy"] else ""))
+def _finding_cells(finding: LinkFindingRow) -> Cells:
+    return {
+        "kind": finding.kind,
+        "subject": finding.subject,
+        "text": finding.cause,
+        "remedy": finding.step,
+        "topics": list(finding.topics),
+        "aspect": finding.aspect,
+        "matters": finding.matters,
+        "stops": list(finding.stops),
+    }
 
 
-def _counts(findings: Sequence[Mapping[str, Any]]) -> str:
-    mattering = sum(finding["matters"] for finding in findings)
+def _counts(findings: Sequence[LinkFindingRow]) -> str:
+    mattering = sum(finding.matters for finding in findings)
     return f"findings that matter: {mattering}, notes: {len(findings) - mattering}"
 
 
@@ -266,7 +310,7 @@ def link_alter(
     wanted = {**(_source(source) if source else {}), **settings_in(settings or ()), **dict.fromkeys(unset or ())}
     if not wanted:
         fail("Nothing to change: add --from, --set KEY=VALUE or --unset KEY.", USAGE)
-    ask(where, "PATCH", _path(name), {"settings": wanted})
+    ask(where, "PATCH", _path(name), LinkChanges(wanted), answer=object)
     typer.echo(f"changed {', '.join(wanted)} of the link {name}")
 
 
@@ -276,7 +320,7 @@ def link_pause(where: NodeTarget, name: Name) -> None:
 
     Example: `sprawl-admin link pause old`
     """
-    ask(where, "POST", f"{_path(name)}/pause", {})
+    ask(where, "POST", f"{_path(name)}/pause", LinkPause(), answer=object)
     typer.echo(f"the link {name} is paused")
 
 
@@ -286,25 +330,28 @@ def link_resume(where: NodeTarget, name: Name) -> None:
 
     Example: `sprawl-admin link resume old`
     """
-    ask(where, "POST", f"{_path(name)}/resume", {})
+    ask(where, "POST", f"{_path(name)}/resume", LinkPause(), answer=object)
     typer.echo(f"the link {name} copies again")
 
 
-def _change(
-    where: NodeTarget, name: str, action: str, topics: str, everything: bool, output: OutputOption, **body: Any
-) -> None:
-    """Sends a request about topics of a link, and shows a row for each."""
+def _chosen_topics(topics: str, everything: bool) -> list[str]:
     names = _names(topics)
     if bool(names) is everything:
         fail("Choose one of --topics and --all.", USAGE)
-    rows = ask(where, "POST", f"{_path(name)}/{action}", {"topics": names, **body}, least_seconds=2 * _PATIENCE)
-    warnings = {row.pop("elsewhere") for row in rows if "elsewhere" in row}
-    show_rows(rows, output)
-    for warning in warnings:
+    return names
+
+
+def _change(
+    where: NodeTarget, name: str, action: str, body: TopicsToFailOver | TopicsToRefresh, output: OutputOption
+) -> None:
+    """Sends a request about topics of a link, and shows a row for each."""
+    rows = ask(where, "POST", f"{_path(name)}/{action}", body, 2 * _PATIENCE, answer=list[TopicOutcome])
+    show_rows([TopicOutcome(row.topic, row.problem, row.note) for row in rows], output)
+    for warning in {row.elsewhere for row in rows} - {UNSET}:
         typer.echo(f"warning: {visible(warning)}", err=True)
-    if body["plan"]:
+    if body.plan:
         typer.echo("nothing was changed; --yes does it", err=True)
-    elif any(row["problem"] for row in rows):
+    elif any(row.problem for row in rows):
         fail("See the problems of these topics.", PARTIAL)
     else:
         typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step", err=not for_people(output))
@@ -324,7 +371,7 @@ def link_refresh(
 
     Example: `sprawl-admin link refresh old --topics orders --yes`
     """
-    _change(where, name, "refresh", topics, False, output, force=force, plan=not yes)
+    _change(where, name, "refresh", TopicsToRefresh(_chosen_topics(topics, False), not yes, force), output)
 
 
 @app.command("promote")
@@ -354,7 +401,7 @@ def link_promote(
 
     Example: `sprawl-admin link promote old --topics orders --yes`
     """
-    _change(where, name, "promote", topics, everything, output, quiet=quiet, force=force, plan=not yes)
+    _change(where, name, "promote", TopicsToPromote(_chosen_topics(topics, everything), not yes, quiet, force), output)
 
 
 @app.command("failover")
@@ -371,7 +418,7 @@ def link_failover(
 
     Example: `sprawl-admin link failover old --all --yes`
     """
-    _change(where, name, "failover", topics, everything, output, plan=not yes)
+    _change(where, name, "failover", TopicsToFailOver(_chosen_topics(topics, everything), not yes), output)
 
 
 @app.command("return")
@@ -389,7 +436,7 @@ def link_return(
 
     Example: `sprawl-admin link return old --topics orders --yes`
     """
-    _change(where, name, "return", topics, everything, output, plan=not yes, **({"force": True} if force else {}))
+    _change(where, name, "return", TopicsToReturn(_chosen_topics(topics, everything), not yes, force), output)
 
 
 @app.command("delete")
@@ -401,17 +448,17 @@ def link_delete(
     Example: `sprawl-admin link delete old --yes`
     """
     path = _path(name)
-    link = ask(where, "GET", path)
-    for finding in link.get("findings") or ():
-        if finding["matters"] or "delete" in finding["stops"]:
-            typer.echo(f"warning: {_line(finding)}", err=True)
-    following = [topic["topic"] for topic in link["topics"] if not topic["stopped"]]
-    if following and link["promoted"]:
+    link = ask(where, "GET", path, answer=LinkDetails)
+    for finding in link.findings or ():
+        if finding.matters or MoveStep.DELETE in finding.stops:
+            typer.echo(f"warning: {visible(str(finding))}", err=True)
+    following = [topic.topic for topic in link.topics if not topic.stopped]
+    if following and link.promoted:
         warning = f"not promoted, and without the link they get no new records: {some_names(following)}"
         typer.echo(f"warning: {visible(warning)}", err=True)
     if not yes:
-        show_rows(link["topics"], output)
+        show_rows(link.topics, output)
         typer.echo("the link is still there; --yes deletes it", err=True)
         return
-    ask(where, "DELETE", f"{path}?force=true" if force else path, least_seconds=2 * _PATIENCE)
-    report(f"deleted the link {name}; its topics stay as read-only copies", [{"name": name}], output)
+    ask(where, "DELETE", f"{path}?force=true" if force else path, least_seconds=2 * _PATIENCE, answer=object)
+    report(f"deleted the link {name}; its topics stay as read-only copies", [LinkName(name)], output)

@@ -1,24 +1,24 @@
 """The requests of operators that change the home of topics: promote, failover, return. The active controller answers.
 
 Each returns a row for each topic, and changes nothing if only the plan is wanted. Each may be repeated.
+All raise `ApiError`, and a promotion also `ClientError`.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
-from typing import Any
-
-import msgspec
 
 from sprawl.client.topic_client import BrokerRequests
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.link_calls import LOW_PRODUCERS, HomeOrder, LowProducer
+from sprawl.contract.links import TopicOutcome
 from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
 from sprawl.links.homes.failover import fail_over, plan_failover
-from sprawl.links.homes.messages import AskLeader, HomeOrder, ListLowProducers, LowProducer, TopicOutcome, parse
 from sprawl.links.homes.open_transactions import abort_open
 from sprawl.links.homes.promotion import Promotion
 from sprawl.links.homes.returning import TopicReturn
-from sprawl.links.homes.topic_leaders import TopicLeaders
+from sprawl.links.homes.topic_leaders import AskLeader, TopicLeaders
 from sprawl.links.producer_ids import has_older_ids, why_ids_meet
 from sprawl.links.source import SourceCluster
 from sprawl.quorum.controller import Controller
@@ -27,9 +27,6 @@ from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-Rows = list[dict[str, str]]
-"""`TopicOutcome`s as JSON values."""
 
 
 class HomeOrders:
@@ -44,9 +41,7 @@ class HomeOrders:
         self.refusals: dict[tuple[str, str], str] = {}
         """Reasons why topics of links were not promoted."""
 
-    async def promote(self, fields: Mapping[str, Any], source: SourceCluster) -> Rows:
-        """Raises `ApiError`, `ClientError`."""
-        order = parse(fields, HomeOrder)
+    async def promote(self, order: HomeOrder, source: SourceCluster) -> list[TopicOutcome]:
         image = self._quorum.proposed
         topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
         if not order.topics:
@@ -63,9 +58,7 @@ class HomeOrders:
                 problems |= await self._abort_open([*topics, *done])
         return _rows(problems, promotion.notes)
 
-    async def fail_over(self, fields: Mapping[str, Any]) -> Rows:
-        """Raises `ApiError`."""
-        order = parse(fields, HomeOrder)
+    async def fail_over(self, order: HomeOrder) -> list[TopicOutcome]:
         image = self._quorum.proposed
         topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
         if order.plan:
@@ -73,9 +66,7 @@ class HomeOrders:
         await fail_over(image, topics, self._controller, self._nodes)
         return _rows(dict.fromkeys(topics, "") | await self._abort_open([*topics, *done]))
 
-    async def return_topics(self, fields: Mapping[str, Any]) -> Rows:
-        """Raises `ApiError`."""
-        order = parse(fields, HomeOrder)
+    async def return_topics(self, order: HomeOrder) -> list[TopicOutcome]:
         image = self._quorum.proposed
         topics, _ = self._chosen(order, promoted_topics(image, order.link_name), mirrors_of(image, order.link_name))
         returning = TopicReturn(order.link_name, self._leaders(order, returning=True))
@@ -92,10 +83,10 @@ class HomeOrders:
             return []
         nodes = [broker.id for broker in image.brokers.values() if not broker.fenced]
         try:
-            answers = await asyncio.gather(*(self._ask_leader(node, ListLowProducers()) for node in nodes))
+            answers = await asyncio.gather(*(self._ask_leader(node, LOW_PRODUCERS, NoQuery()) for node in nodes))
         except ClientError as problem:
             raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"A node does not tell its producers: {problem}") from None
-        return [producer for answer in answers for producer in parse(answer, list[LowProducer])]
+        return [producer for answer in answers for producer in answer]
 
     def _chosen(self, order: HomeOrder, waiting: Collection[str], done: Collection[str]) -> tuple[list[str], list[str]]:
         """Returns the order's topics that are `waiting` for the change, and those that an earlier request has `done`.
@@ -128,8 +119,5 @@ def refuse_any(problems: Mapping[str, str], done: str) -> None:
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Nothing was {done}. {refused}")
 
 
-def _rows(problems: Mapping[str, str], notes: Mapping[str, str] | None = None) -> Rows:
-    return [
-        msgspec.to_builtins(TopicOutcome(topic, reason, (notes or {}).get(topic, "")))
-        for topic, reason in sorted(problems.items())
-    ]
+def _rows(problems: Mapping[str, str], notes: Mapping[str, str] | None = None) -> list[TopicOutcome]:
+    return [TopicOutcome(topic, reason, (notes or {}).get(topic, "")) for topic, reason in sorted(problems.items())]

@@ -16,9 +16,9 @@ from asyncio.tasks import sleep
 from typing import Final
 
 from sprawl.client.topic_client import LATEST, Leader, error_code, offsets_of
+from sprawl.contract.link_calls import NotReady, PreparePartitions, ReadyToPromote
 from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
-from sprawl.links.homes.messages import NotReady, PreparePartitions, ReadyToPromote
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forwarder import WriteForwarder

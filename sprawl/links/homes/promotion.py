@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from sprawl.client.topic_client import LATEST, Leader, check, offsets_of
+from sprawl.contract.link_calls import HomeOrder, NotReady, ReadyToPromote
 from sprawl.links.changes import link_settings, linked_topic, promote_topic
-from sprawl.links.homes.messages import HomeOrder, NotReady, ReadyToPromote
 from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster

@@ -10,8 +10,8 @@ import asyncio
 from collections.abc import Sequence
 from functools import partial
 
+from sprawl.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
 from sprawl.links.changes import link_settings, linked_topic, return_topic
-from sprawl.links.homes.messages import NotReady, ReadyToReturn, WayBackOpen
 from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.quorum.image import MetadataImage

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from sprawl.links.homes.messages import NotReady, ReadyToReturn, WayBackOpen
+from sprawl.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
 from sprawl.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
 from sprawl.partitions.partition import Partition

@@ -10,10 +10,13 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, Generic
+from typing import Final, Generic, Protocol
 
+import msgspec
+
+from sprawl.contract.calls import A, NodeCall, Q
+from sprawl.contract.link_calls import PREPARE, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
 from sprawl.links.changes import link_settings, raise_epochs
-from sprawl.links.homes.messages import AskLeader, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.quorum.records import MetadataRecord
@@ -26,6 +29,11 @@ _AT_ONCE: Final = 8
 """Topics whose producers wait at the same time."""
 _SECONDS: Final = 15.0
 """Time after which no further topic is begun, because the caller does not wait forever."""
+
+
+class AskLeader(Protocol):
+    async def __call__(self, node: int, call: NodeCall[Q, A], query: Q) -> A:
+        """Asks a node about the partitions that it leads. Raises `ApiError`, `ClientError`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,9 +99,9 @@ class TopicLeaders:
             order.link_name, topic.id, tuple(indexes), hold, self._returning, order.quiet, order.force
         )
         try:
-            answers = await self._ask_leader(leader, question)
+            answers = await self._ask_leader(leader, PREPARE, question)
             return {index: parse_readiness(answer, ready) for index, answer in zip(indexes, answers, strict=True)}
-        except (ApiError, ClientError) as problem:
+        except (ApiError, ClientError, msgspec.ValidationError) as problem:
             return dict.fromkeys(indexes, NotReady(f"node {leader} does not answer: {problem}"))
 
     async def commit(

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_findings import FindingKind, LinkFinding, MoveStep, RecordRange
 from sprawl.groups.offsets import OffsetOrigin, TopicNamePartition
 from sprawl.links.group_offsets import Ends, SourceOffsets, commits_in_transactions, deleted_at_source
 from sprawl.links.source_groups import SHARE, SourceGroup
-from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, RecordRange, some_names
 from sprawl_protocol.errors import ErrorCode
 
 
@@ -33,14 +34,14 @@ def refusal_finding(group: str, error: ErrorCode) -> LinkFinding:
     """Explains why the source does not tell the positions of a group."""
     subject = f"group {group}"
     if error.retriable:
-        return LinkFinding(FindingKind.UNCHECKED, subject, f"the source answers {error.name}", "try again")
+        return LinkFinding.of(FindingKind.UNCHECKED, subject, f"the source answers {error.name}", "try again")
     if error is ErrorCode.GROUP_AUTHORIZATION_FAILED:
         text = "its positions are not copied, because the link's user lacks DESCRIBE on it at the source"
         remedy = "grant that permission, or add the group to groups.exclude"
     else:
         text = f"its positions are not copied, because the source answers {error.name}"
         remedy = "set them with `group seek` when the group moves, and add it to groups.exclude"
-    return LinkFinding(FindingKind.GROUP_NOT_COPIED, subject, text, remedy)
+    return LinkFinding.of(FindingKind.GROUP_NOT_COPIED, subject, text, remedy)
 
 
 def group_findings(compared: ComparedGroup) -> Iterator[LinkFinding]:
@@ -158,7 +159,7 @@ def _deleted(compared: ComparedGroup) -> Iterator[LinkFinding]:
 def _finding(
     kind: FindingKind, compared: ComparedGroup, places: Sequence[TopicNamePartition], text: str, remedy: str
 ) -> LinkFinding:
-    return LinkFinding(kind, f"group {compared.group.name}", text, remedy, tuple(_topics(places)))
+    return LinkFinding.of(kind, f"group {compared.group.name}", text, remedy, tuple(_topics(places)))
 
 
 def _topics(places: Sequence[TopicNamePartition]) -> list[str]:

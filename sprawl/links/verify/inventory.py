@@ -14,6 +14,17 @@ from typing import Final, NamedTuple
 
 from sprawl.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
 from sprawl.config.delays import PROGRESS_GROUP
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_findings import (
+    FindingKind,
+    LinkAspect,
+    LinkFinding,
+    LinkVerification,
+    MoveStep,
+    NodeFindings,
+    RecordRange,
+    unchecked,
+)
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.group_settings import read_group_settings
@@ -22,17 +33,6 @@ from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.source_groups import list_groups
 from sprawl.links.survey import all_topics, local_sizes
 from sprawl.links.topic_settings import SourceSettings, read_settings
-from sprawl.links.verify.findings import (
-    FindingKind,
-    LinkAspect,
-    LinkFinding,
-    LinkVerification,
-    MoveStep,
-    NodeFindings,
-    RecordRange,
-    some_names,
-    unchecked,
-)
 from sprawl.links.verify.settings import BROKER_SETTINGS, TRANSACTION_TIMEOUT, broker_findings
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.links.watcher import check_source
@@ -161,7 +161,7 @@ class SourceInventory:
             return [unchecked(aspect, subject, f"not compared: {reason}")]
 
     def _of_link(self, kind: FindingKind, text: str, remedy: str) -> LinkFinding:
-        return LinkFinding(kind, f"link {self._link}", text, remedy)
+        return LinkFinding.of(kind, f"link {self._link}", text, remedy)
 
     # -- topics -----------------------------------------------------------------------------------------------------
 
@@ -192,7 +192,7 @@ class SourceInventory:
         if sizes is None:
             text = "topics and groups that the link's user may not see cannot be listed"
             remedy = "grant it DESCRIBE on the cluster if the source has that permission"
-            finding = LinkFinding(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
+            finding = LinkFinding.of(FindingKind.UNCHECKED, "hidden topics", text, remedy, aspect=LinkAspect.TOPICS)
             return [finding.acceptable("", MoveStep.DELETE)]
         unlisted = [name for name in sizes.keys() - _names(answer.topics) if is_followed(self._source.settings, name)]
         topics = (await self._source.metadata(sorted(unlisted))).topics if unlisted else []
@@ -318,10 +318,12 @@ class SourceInventory:
             if needed is ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 text = "its settings are not copied, because the link's user lacks DESCRIBE_CONFIGS on it"
                 remedy = "grant that permission, or add the group to groups.exclude"
-                findings.append(LinkFinding(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
+                findings.append(LinkFinding.of(FindingKind.GROUP_NOT_COPIED, subject, text, remedy))
             elif isinstance(needed, ErrorCode):
                 text = f"its settings are not copied, because the source answers {needed.name}"
-                finding = LinkFinding(FindingKind.UNCHECKED, subject, text, "compare them with `config describe group`")
+                finding = LinkFinding.of(
+                    FindingKind.UNCHECKED, subject, text, "compare them with `config describe group`"
+                )
                 findings.append(finding.acceptable(needed.name))
             else:
                 own = self._image.config(ConfigKind.GROUP, group)
@@ -340,7 +342,9 @@ class SourceInventory:
             wanted = await self._source.read(ALL_ACLS, partial(read_acls, settings.follows_acls))
             if missing := wanted - set(self._image.security.acls.values()):
                 text = f"{len(missing)} of {some_names(sorted({entry.principal for entry in missing}))} are not here"
-                return [LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")]
+                return [
+                    LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "the link copies them within ten seconds")
+                ]
             if wanted and not self._ground.broker.has_authorizer:
                 return [_not_enforced().acceptable("copied", MoveStep.MOVE_CLIENTS, MoveStep.PROMOTE, MoveStep.DELETE)]
         return []
@@ -363,7 +367,7 @@ class SourceInventory:
                     findings += await read() if await self._source.version_of(request) >= 0 else []
             except (ApiError, ClientError, TimeoutError) as problem:
                 text = f"not copied, and the source does not list them ({str(problem) or 'no answer'})"
-                findings.append(LinkFinding(FindingKind.NOTE, subject, text, "compare them yourself"))
+                findings.append(LinkFinding.of(FindingKind.NOTE, subject, text, "compare them yourself"))
         return findings
 
     async def _other_acls(self) -> list[LinkFinding]:
@@ -393,7 +397,7 @@ class SourceInventory:
         ids = [name for name in listed if not name.startswith(PROGRESS_GROUP)]  # a Sprawl source's own
         text = f"{some_names(sorted(ids))} cannot write to mirrors, and what they write here has no way back"
         remedy = "stop them, promote their topics, and start them here"
-        return [LinkFinding(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
+        return [LinkFinding.of(FindingKind.NOTE, "transactional producers", text, remedy)] if ids else []
 
     async def _transactional_ids(self) -> dict[int, list[str]]:
         """Returns them by their coordinators."""
@@ -416,7 +420,7 @@ class SourceInventory:
             text = f"not compared, because the source does not tell them; one of them is {TRANSACTION_TIMEOUT}"
             remedy = "grant the link's user DESCRIBE_CONFIGS on the cluster"
             return [
-                LinkFinding(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
+                LinkFinding.of(FindingKind.UNCHECKED, _BROKERS, text, remedy, aspect=LinkAspect.SETTINGS).acceptable("")
             ]
         own = self._ground.broker
         is_alike = TRANSACTION_TIMEOUT not in described or described[TRANSACTION_TIMEOUT].value == str(
@@ -459,19 +463,19 @@ def _timeouts_in(answer: DescribeTransactionsResponse) -> list[int]:
 
 def _not_enforced() -> LinkFinding:
     text = "the source enforces ACLs, but this cluster has no authorizer, so all clients may do everything here"
-    return LinkFinding(FindingKind.ACLS_DIFFER, "ACLs", text, "set authorizer.class.name on all nodes")
+    return LinkFinding.of(FindingKind.ACLS_DIFFER, "ACLs", text, "set authorizer.class.name on all nodes")
 
 
 def _not_copied(subject: str, what: str, way: str) -> LinkFinding:
-    return LinkFinding(FindingKind.NOTE, subject, f"{what} are not copied", f"if clients need them, use {way}")
+    return LinkFinding.of(FindingKind.NOTE, subject, f"{what} are not copied", f"if clients need them, use {way}")
 
 
 def _group_setting(subject: str, name: str, there: str, here: str | None) -> LinkFinding:
     if here is None:
         remedy = "the link copies it within ten seconds; if this cluster refuses that value, set another for the group"
-        return LinkFinding(
+        return LinkFinding.of(
             FindingKind.GROUP_DIFFERS, subject, f"{name} is {there} at the source, and not set here", remedy
         )
     text = f"{name} is {there} at the source and {here} here"
     remedy = "a value that was set here stays until the source's changes"
-    return LinkFinding(FindingKind.GROUP_DIFFERS, subject, text, remedy).acceptable(text, MoveStep.MOVE_CLIENTS)
+    return LinkFinding.of(FindingKind.GROUP_DIFFERS, subject, text, remedy).acceptable(text, MoveStep.MOVE_CLIENTS)

@@ -1,38 +1,22 @@
-"""The requests about verification that the active controller answers, with their authorization."""
+"""Carries out the orders about verification, on the active controller. Orders raise `ApiError`."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from fnmatch import fnmatchcase
-from typing import Any
 
-import msgspec
-
+from sprawl.contract.link_calls import CompareOrder, GapReport, LinkQuery, MirrorGap, VerifyOrder
+from sprawl.contract.link_findings import LinkVerification
 from sprawl.links.changes import link_settings
-from sprawl.links.facts import MirrorGap, forget_gaps, remember_gap
-from sprawl.links.homes.messages import parse
-from sprawl.links.verify.findings import RecordRange
+from sprawl.links.facts import forget_gaps, remember_gap
 from sprawl.links.verify.results import accept
 from sprawl.links.verify.verifier import LinkVerifier
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import LinkedTopic
 from sprawl.quorum.records import MetadataRecord
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+from sprawl.security.access import Requester
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-
-class _Verify(msgspec.Struct):
-    link_name: str
-    topics: list[str] = []
-    accept_gaps: bool = False
-    accept: list[str] = []
-    """Patterns for the subjects of findings."""
-
-
-class _Compare(msgspec.Struct):
-    link_name: str
-    ranges: list[RecordRange]
 
 
 class VerifyOrders:
@@ -40,42 +24,31 @@ class VerifyOrders:
         self,
         verifier: LinkVerifier,
         controller: Controller,
-        authorizer: Authorizer,
         audit: Callable[[Requester, str, Sequence[str]], None],
     ) -> None:
         self._verifier = verifier
         self._controller = controller
-        self._authorizer = authorizer
         self._audit = audit
 
-    async def do(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
-        """Returns a `LinkVerification` as JSON values, or None. Raises `ApiError`."""
-        name = fields.get("order")
-        operation = {"recent": Operation.DESCRIBE, "gap": Operation.CLUSTER_ACTION}.get(str(name), Operation.ALTER)
-        check_access(self._authorizer, requester, operation, CLUSTER)
-        match name:
-            case "recent":
-                return msgspec.to_builtins(await self._verifier.recent(parse(fields, _Verify).link_name))
-            case "compare":
-                order = parse(fields, _Compare)
-                self._check_topics(order.link_name, [offsets.topic for offsets in order.ranges])
-                return msgspec.to_builtins(await self._verifier.compare(order.link_name, order.ranges))
-            case "gap":
-                gap = parse(fields.get("gap"), MirrorGap)
-                await self._controller.commit(lambda ground: _remember(ground.image, gap))
-                return None
-            case _:
-                return await self._verify(requester, parse(fields, _Verify))
+    async def recent(self, _: Requester, query: LinkQuery) -> LinkVerification | None:
+        return await self._verifier.recent(query.link_name)
+
+    async def compare(self, _: Requester, order: CompareOrder) -> LinkVerification:
+        self._check_topics(order.link_name, [offsets.topic for offsets in order.ranges])
+        return await self._verifier.compare(order.link_name, order.ranges)
+
+    async def remember_gap(self, _: Requester, report: GapReport) -> None:
+        await self._controller.commit(lambda ground: _remember(ground.image, report.gap))
 
     def _check_topics(self, name: str, topics: Sequence[str]) -> None:
-        """Raises `ApiError`."""
+        """Raises `ApiError` unless all topics belong to the link."""
         image = self._controller.ground().image
         link_settings(image, name)
         if others := [topic for topic in topics if _link_of(image, topic) != name]:
             why = f"The topic {others[0]!r} does not belong to the link {name!r}."
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, why)
 
-    async def _verify(self, requester: Requester, order: _Verify) -> Any:
+    async def verify(self, requester: Requester, order: VerifyOrder) -> LinkVerification:
         name = order.link_name
         self._check_topics(name, order.topics)
         if order.accept_gaps:
@@ -86,7 +59,7 @@ class VerifyOrders:
             chosen = [finding for finding in findings if finding.choice and _matches(finding.subject, order.accept)]
             await self._controller.commit(lambda _: accept(name, chosen))
             self._audit(requester, "links-changed", [f"{name}: accept {finding.subject}" for finding in chosen])
-        return msgspec.to_builtins(await self._verifier.verify(name, set(order.topics)))
+        return await self._verifier.verify(name, set(order.topics))
 
 
 def _matches(subject: str, patterns: Sequence[str]) -> bool:

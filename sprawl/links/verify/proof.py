@@ -12,9 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.client.topic_client import BrokerRequests, Place
-from sprawl.links.source import SourceCluster
-from sprawl.links.verify import results
-from sprawl.links.verify.findings import (
+from sprawl.contract.link_findings import (
     FindingKind,
     LinkAspect,
     LinkFinding,
@@ -24,6 +22,8 @@ from sprawl.links.verify.findings import (
     outcomes_of,
     unchecked,
 )
+from sprawl.links.source import SourceCluster
+from sprawl.links.verify import results
 from sprawl.links.verify.ranges import RangeComparison
 from sprawl.links.verify.records import RecordReading, difference_finding
 from sprawl.links.verify.results import RecordDifference
@@ -111,7 +111,7 @@ class RecordProof:
         if late := sorted({comparison.offsets.topic for comparison in _unfinished(needed, reading)}):
             text = "the source has records from after the promotion, which were not compared in the first seconds"
             findings += [
-                LinkFinding(
+                LinkFinding.of(
                     FindingKind.UNCHECKED,
                     "records",
                     text,
@@ -122,7 +122,7 @@ class RecordProof:
             ]
         if left := len(_unfinished(optional, reading)):
             text = f"the last batches of {left:,} partitions were not read in the first seconds"
-            findings.append(LinkFinding(FindingKind.NOTE, "records", text, "only --quick leaves them out"))
+            findings.append(LinkFinding.of(FindingKind.NOTE, "records", text, "only --quick leaves them out"))
         return findings
 
     async def prepare(self, inventory: LinkVerification, *, is_whole: bool) -> None:
@@ -142,7 +142,7 @@ class RecordProof:
         if self._run is not None and self._clock.monotonic() - self._run.asked_at < _IDLE_SECONDS:
             return
         outcomes = outcomes_of(inventory.findings, LinkAspect)
-        has_all = outcomes[LinkAspect.TOPICS] is outcomes[LinkAspect.RECORDS] is LinkOutcome.EQUAL
+        has_all = outcomes.topics is outcomes.records is LinkOutcome.EQUAL
         self._run = _ComparisonRun({(at.topic, at.partition): at for at in unread}, topics, is_whole and has_all)
         if not unread:
             await self._controller.commit(lambda ground: self._credit(ground.image, ()))
@@ -187,7 +187,9 @@ class RecordProof:
             text = (
                 f"a quota of the source slows the comparison: that of the link's user, or of sprawl-link-{self._link}"
             )
-            findings.append(LinkFinding(FindingKind.NOTE, "records", text, "raise its consumer_byte_rate to save time"))
+            findings.append(
+                LinkFinding.of(FindingKind.NOTE, "records", text, "raise its consumer_byte_rate to save time")
+            )
         for comparison in comparisons:
             if comparison.is_done and comparison.difference is None:
                 self._equal_ends[comparison.offsets.topic, comparison.offsets.partition] = comparison.offsets.end

@@ -16,9 +16,9 @@ from heapq import merge
 from itertools import groupby
 from typing import Final, NamedTuple
 
+from sprawl.contract.link_findings import RecordRange
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.old_formats import converted, has_old_format
-from sprawl.links.verify.findings import RecordRange
 from sprawl.reading.batches import whole_records
 from sprawl_protocol.batches import BatchHeader, check_crc, headers
 from sprawl_protocol.compression import MAX_DECOMPRESSED

@@ -10,9 +10,9 @@ from functools import partial
 from typing import Final, TypeVar
 
 from sprawl.client.topic_client import EARLIEST, BrokerRequests, Leader, Place, check, fetch_of, offsets_of
+from sprawl.contract.link_findings import FindingKind, LinkAspect, LinkFinding, unchecked
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
-from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, unchecked
 from sprawl.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
 from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import promoted_at
@@ -165,4 +165,4 @@ def difference_finding(image: MetadataImage, difference: RecordDifference) -> Li
     else:
         kind = FindingKind.RECORDS_DIFFER
         remedy = "later offsets were not compared; if the source is right, use `link refresh`"
-    return LinkFinding(kind, f"topic {topic}", text, remedy, (topic,))
+    return LinkFinding.of(kind, f"topic {topic}", text, remedy, (topic,))

@@ -14,9 +14,9 @@ from uuid import UUID
 
 import msgspec
 
+from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.links.changes import mark_stale
 from sprawl.links.facts import fact_record, forget_facts, read_fact, read_facts
-from sprawl.links.verify.findings import FindingKind, LinkFinding
 from sprawl.links.verify.ranges import RecordMismatch
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.quorum.records import MetadataRecord
@@ -124,7 +124,9 @@ def with_acceptance(finding: LinkFinding, accepted: set[str]) -> LinkFinding:
     """Returns a note in place of a finding that an operator has accepted."""
     if finding.choice is None or _acceptance(finding) not in accepted:
         return finding
-    return LinkFinding(FindingKind.NOTE, finding.subject, finding.text, "an operator has accepted it", finding.topics)
+    return LinkFinding.of(
+        FindingKind.NOTE, finding.subject, finding.cause, "an operator has accepted it", finding.topics
+    )
 
 
 def _acceptance(finding: LinkFinding) -> str:

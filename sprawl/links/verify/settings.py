@@ -15,8 +15,9 @@ from typing import Any, Final, NamedTuple
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import text_of
 from sprawl.config.topics import TOPIC_DEFINITIONS, Durability, TopicConfig
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_findings import FindingKind, LinkFinding, MoveStep
 from sprawl.links.topic_settings import SourceSettings, is_allowed, is_in_force
-from sprawl.links.verify.findings import FindingKind, LinkFinding, MoveStep, some_names
 from sprawl.quorum.cluster_state import PROTECTION, is_protected
 from sprawl.quorum.config_descriptions import ConfigSource
 from sprawl.quorum.image import ConfigKind
@@ -135,7 +136,7 @@ class SettingComparison:
             else:
                 remedy = "topics here cannot have that value"
             kind = FindingKind.NOTE if weight is _SettingWeight.HARMLESS else FindingKind.SETTING_DIFFERS
-            finding = LinkFinding(kind, f"setting {name}", text, remedy, tuple(topics))
+            finding = LinkFinding.of(kind, f"setting {name}", text, remedy, tuple(topics))
             is_choice = weight is _SettingWeight.MATTERS
             yield finding.acceptable(f"{there} {here}", MoveStep.PROMOTE) if is_choice else finding
 
@@ -181,9 +182,11 @@ def broker_findings(
         values = f"{described[name].value} at the source and {text_of(here) or 'empty'} here"
         remedy = "set it on all nodes"
         if name == _AUTO_CREATION or is_unused:
-            yield LinkFinding(FindingKind.NOTE, f"setting {name}", f"is {values}", f"{remedy} if clients need it")
+            yield LinkFinding.of(FindingKind.NOTE, f"setting {name}", f"is {values}", f"{remedy} if clients need it")
         else:
-            yield LinkFinding(FindingKind.SETTING_DIFFERS, f"setting {name}", f"is {values}", remedy).acceptable(values)
+            yield LinkFinding.of(FindingKind.SETTING_DIFFERS, f"setting {name}", f"is {values}", remedy).acceptable(
+                values
+            )
 
 
 def _is_worse(name: str, there: Any, here: Any) -> bool:

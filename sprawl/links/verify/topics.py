@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
+from typing import Final
 
 from sprawl.client.topic_client import error_code
 from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.diagnosis import some_names
+from sprawl.contract.link_calls import WrittenBackPartition
+from sprawl.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.facts import earlier_topics, gaps_of
 from sprawl.links.settings import FORWARD, LinkSettings, is_service_topic
 from sprawl.links.survey import missing_rights, why_not_copied
 from sprawl.links.topic_settings import SourceSettings, why_unknown
-from sprawl.links.verify.findings import FindingKind, LinkAspect, LinkFinding, MoveStep, some_names, unchecked
 from sprawl.links.verify.settings import SettingComparison
 from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import LinkedTopic, MirrorState, follows_retention
@@ -103,7 +105,7 @@ class TopicComparison:
         here = self._image.topics.get(name)
         if here is not None and here.id == topic.topic_id:
             text = f"is neither copied nor compared: {reason}, which came from the source earlier"
-            finding = LinkFinding(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
+            finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, _EXCLUDE, (name,), LinkAspect.TOPICS)
             return finding.acceptable(str(here.id), MoveStep.MOVE_CLIENTS, MoveStep.DELETE)
         if here is None and isinstance(described, Mapping) and DELIVER_TO in described and described[DELIVER_TO].value:
             remedy = f"keep the source until all are delivered, and then {_EXCLUDE}"
@@ -122,7 +124,7 @@ class TopicComparison:
         is_mirror = linked.is_mirror
         if linked.state is MirrorState.FAILED_OVER:
             text = "failed over, so positions of groups in it are no longer copied, and are not compared"
-            finding = LinkFinding(FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients there", (name,))
+            finding = LinkFinding.of(FindingKind.UNCHECKED, f"topic {name}", text, "stop its clients there", (name,))
             yield finding.acceptable(str(topic.topic_id), MoveStep.DELETE)
         elif lacks := missing_rights(topic, self._settings):
             yield _finding(FindingKind.RIGHT_MISSING, name, lacks, "grant that there")
@@ -155,7 +157,7 @@ class TopicComparison:
         yield from self._gaps()
         if promoted and self._settings.writes != FORWARD:
             text = f"new records of {some_names(promoted)} do not reach the source, so there is no way back"
-            yield LinkFinding(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
+            yield LinkFinding.of(FindingKind.NOTE, f"link {self._link}", text, "set writes=forward", tuple(promoted))
         elif promoted:
             yield from self._only_here(at_source)
 
@@ -173,7 +175,7 @@ class TopicComparison:
                 yield _finding(FindingKind.TOPIC_ONLY_HERE, name, text, f"if they need no way back, {_EXCLUDE}")
         if earlier:
             text = f"{some_names(earlier)}: only here since before the promotion, and not written back"
-            yield LinkFinding(FindingKind.NOTE, "topics", text, "", tuple(earlier))
+            yield LinkFinding.of(FindingKind.NOTE, "topics", text, "", tuple(earlier))
 
     def _gaps(self) -> Iterator[LinkFinding]:
         for gap in gaps_of(self._image, self._link):
@@ -205,7 +207,7 @@ class TopicComparison:
         ):
             if left_out:
                 text = f"{some_names(left_out)}: not copied, because {reason}"
-                yield LinkFinding(FindingKind.NOTE, "topics", text, remedy, tuple(left_out))
+                yield LinkFinding.of(FindingKind.NOTE, "topics", text, remedy, tuple(left_out))
 
     # -- records ----------------------------------------------------------------------------------------------------
 
@@ -279,16 +281,16 @@ def hidden_topic(name: str) -> LinkFinding:
     return _finding(FindingKind.TOPIC_NOT_COPIED, name, text, f"grant READ and DESCRIBE_CONFIGS there, or {_EXCLUDE}")
 
 
-def way_back_findings(written_back: Sequence[Mapping[str, Any]]) -> list[LinkFinding]:
-    """Names the partitions that are no longer written back. `written_back`: as `LinkService.progress` has it."""
-    stopped = defaultdict[tuple[str, bool], list[Mapping[str, Any]]](list)
+def way_back_findings(written_back: Sequence[WrittenBackPartition]) -> list[LinkFinding]:
+    """Names the partitions that are no longer written back."""
+    stopped = defaultdict[tuple[str, bool], list[WrittenBackPartition]](list)
     for partition in written_back:
-        if partition["stopped"]:
-            stopped[partition["topic"], partition["left_behind"] is not None].append(partition)
+        if partition.stopped:
+            stopped[partition.topic, partition.left_behind is not None].append(partition)
     findings = []
     for (topic, has_other_records), partitions in stopped.items():
-        indexes = some_names([str(partition["partition"]) for partition in partitions])
-        text = f"partition {indexes} has no way back: {partitions[0]['stopped']}"
+        indexes = some_names([str(partition.partition) for partition in partitions])
+        text = f"partition {indexes} has no way back: {partitions[0].stopped}"
         if has_other_records:
             remedy = "`link describe` shows the command that copies these records"
             findings.append(_finding(FindingKind.RECORDS_ONLY_AT_SOURCE, topic, text, remedy))
@@ -307,4 +309,4 @@ def promoted_at(image: MetadataImage, topic: str, partition: int) -> int | None:
 
 
 def _finding(kind: FindingKind, topic: str, text: str, remedy: str) -> LinkFinding:
-    return LinkFinding(kind, f"topic {topic}", text, remedy, (topic,))
+    return LinkFinding.of(kind, f"topic {topic}", text, remedy, (topic,))

@@ -15,12 +15,8 @@ from functools import partial
 from typing import Final
 
 from sprawl.client.topic_client import BrokerRequests
-from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
-from sprawl.links.facts import MirrorGap, gaps_of
-from sprawl.links.secrets import LinkSecrets
-from sprawl.links.settings import LinkSettings
-from sprawl.links.source import SourceCluster
-from sprawl.links.verify.findings import (
+from sprawl.contract.link_calls import MirrorGap
+from sprawl.contract.link_findings import (
     FindingKind,
     LinkFinding,
     LinkVerification,
@@ -28,6 +24,11 @@ from sprawl.links.verify.findings import (
     RecordRange,
     by_weight,
 )
+from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
+from sprawl.links.facts import gaps_of
+from sprawl.links.secrets import LinkSecrets
+from sprawl.links.settings import LinkSettings
+from sprawl.links.source import SourceCluster
 from sprawl.links.verify.inventory import SourceInventory
 from sprawl.links.verify.proof import RecordProof
 from sprawl.links.verify.results import accepted_of, all_compared_ms, with_acceptance

@@ -15,13 +15,13 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from typing import Final
 
 from sprawl.client.topic_client import LATEST, Leader, error_code, fetch_of, offsets_of
+from sprawl.contract.link_calls import LeftBehind
 from sprawl.links.fetcher import whole_batches
 from sprawl.links.follower import report_bug
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.source_producer import SourceProducer
 from sprawl.links.writes.way_back import (
-    LeftBehind,
     LinkedBatch,
     NoWayBackError,
     WayBack,

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.contract.link_calls import LeftBehind
 from sprawl.links.producer_ids import RANGE, first_producer_id
 from sprawl_protocol.batches import HEADER_SIZE, NO_PRODUCER_ID, BatchHeader, as_produced, read_header
 from sprawl_protocol.errors import ErrorCode
@@ -40,22 +41,6 @@ _OF_PRODUCER: Final = frozenset(
 
 class NoWayBackError(Exception):
     """The former source cannot get the following records at their offsets."""
-
-
-@dataclass(frozen=True, slots=True)
-class LeftBehind:
-    """Records that another producer has written to the former source."""
-
-    first: int
-    """Offset there of the first of them."""
-    count: int | None
-    """Their number; None: all from there on."""
-
-    def __str__(self) -> str:
-        if self.count is None:
-            return f"another producer has written to the former source, from offset {self.first} on"
-        last = self.first + self.count - 1
-        return f"another producer has written to the former source, at offsets {self.first} to {last}"
 
 
 def spare_producer(cluster_id: str) -> int:

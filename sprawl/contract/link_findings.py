@@ -11,14 +11,15 @@ kind, and says the rest in fields that they skip.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from enum import StrEnum
 from shlex import quote
-from typing import Final, NamedTuple
+from typing import Annotated, Final, NamedTuple, Self
 
 import msgspec
 
-_NAMED: Final = 3
+from sprawl.contract.diagnosis import Diagnosis, Level
+from sprawl.contract.fields import INT32, INT64, Spec
 
 
 class MoveStep(StrEnum):
@@ -144,22 +145,56 @@ class LinkChoice(msgspec.Struct, frozen=True):
     stops: tuple[MoveStep, ...] = ()
 
 
-class LinkFinding(msgspec.Struct, frozen=True):
+class LinkDiagnosis(Diagnosis, frozen=True, kw_only=True):
+    """The fields of a finding that nodes and the HTTP API share."""
+
     kind: FindingKind
-    subject: str
-    """Such as `topic orders` or `group billing`."""
-    text: str
-    remedy: str = ""
-    topics: tuple[str, ...] = ()
-    """The topics that are concerned; empty: all may be."""
-    aspect: LinkAspect | None = None
-    """None: the aspect of its kind."""
-    choice: LinkChoice | None = None
+    level: Level = Level.UNKNOWN
+    cause: str = msgspec.field(name="text")
+    step: str = msgspec.field(name="remedy", default="")
+    subject: Annotated[str, "Such as `topic orders` or `group billing`."]
+    topics: Annotated[tuple[str, ...], "The topics that are concerned; empty: all may be."] = ()
+    aspect: Annotated[LinkAspect | None, "The key of `outcomes` that it concerns; null: all, or by its kind."] = None
+
+    def _derive_level(self, matters: bool) -> None:
+        """Sets the level, which older nodes do not send."""
+        level = Level.UNKNOWN if self.kind in _NOT_COMPARED else Level.WARNING
+        msgspec.structs.force_setattr(self, "level", level if matters else Level.ADVICE)
+
+    def __str__(self) -> str:
+        return f"{self.subject}: {self.cause}" + (f"; {self.step}" if self.step else "")
 
     @property
     def aspects(self) -> tuple[LinkAspect, ...]:
         aspect = self.aspect or _ASPECTS.get(self.kind)
         return tuple(LinkAspect) if aspect is None else (aspect,)
+
+
+class LinkFindingRow(LinkDiagnosis, frozen=True, kw_only=True):
+    matters: Annotated[bool, "True: clients can lose records, or behave differently after a move. False: a note."]
+    stops: Annotated[tuple[MoveStep, ...], "Steps that are not safe now."]
+
+    def __post_init__(self) -> None:
+        self._derive_level(self.matters)
+
+
+class LinkFinding(LinkDiagnosis, frozen=True, kw_only=True):
+    choice: LinkChoice | None = None
+
+    def __post_init__(self) -> None:
+        self._derive_level(self.weight.matters)
+
+    @classmethod
+    def of(
+        cls,
+        kind: FindingKind,
+        subject: str,
+        cause: str,
+        step: str = "",
+        topics: tuple[str, ...] = (),
+        aspect: LinkAspect | None = None,
+    ) -> Self:
+        return cls(kind=kind, subject=subject, cause=cause, step=step, topics=topics, aspect=aspect)
 
     @property
     def weight(self) -> FindingWeight:
@@ -174,14 +209,33 @@ class LinkFinding(msgspec.Struct, frozen=True):
     def acceptable(self, facts: str, *stops: MoveStep) -> LinkFinding:
         """Returns the finding as one that an operator may accept."""
         accept = f"`link verify --accept {quote(self.subject)}` accepts it"
-        remedy = f"{self.remedy}; or {accept}" if self.remedy else accept
-        return msgspec.structs.replace(self, remedy=remedy, choice=LinkChoice(facts, stops))
+        step = f"{self.step}; or {accept}" if self.step else accept
+        finding = msgspec.structs.replace(self, step=step, choice=LinkChoice(facts, stops))
+        finding._derive_level(matters=True)
+        return finding
 
     def concerns(self, topic: str) -> bool:
         return not self.topics or topic in self.topics
 
-    def __str__(self) -> str:
-        return f"{self.subject}: {self.text}" + (f"; {self.remedy}" if self.remedy else "")
+    def row(self) -> LinkFindingRow:
+        return LinkFindingRow(
+            kind=self.kind,
+            subject=self.subject,
+            cause=self.cause,
+            step=self.step,
+            topics=self.topics,
+            aspect=None if len(self.aspects) > 1 else self.aspects[0],
+            matters=self.weight.matters,
+            stops=tuple(step for step in MoveStep if step in self.weight.stops),
+        )
+
+
+class AspectOutcomes(msgspec.Struct, frozen=True):
+    topics: LinkOutcome
+    records: LinkOutcome
+    groups: LinkOutcome
+    settings: LinkOutcome
+    access: LinkOutcome
 
 
 class NodeFindings(msgspec.Struct):
@@ -197,9 +251,9 @@ class RecordRange(msgspec.Struct, frozen=True):
     """Offsets at which both clusters must have the same records."""
 
     topic: str
-    partition: int
-    start: int
-    end: int
+    partition: Annotated[int, Spec(0, INT32)]
+    start: Annotated[int, Spec(0, INT64)]
+    end: Annotated[int, Spec(0, INT64)]
 
 
 class LinkVerification(msgspec.Struct):
@@ -220,25 +274,21 @@ class LinkVerification(msgspec.Struct):
 
 
 def unchecked(aspect: LinkAspect, subject: str, text: str, topics: Iterable[str] = ()) -> LinkFinding:
-    return LinkFinding(FindingKind.UNCHECKED, subject, text, "try again", tuple(topics), aspect)
+    return LinkFinding.of(FindingKind.UNCHECKED, subject, text, "try again", tuple(topics), aspect)
 
 
-def outcomes_of(findings: Iterable[LinkFinding], compared: Iterable[LinkAspect]) -> dict[LinkAspect, LinkOutcome]:
+def outcomes_of(findings: Iterable[LinkDiagnosis], compared: Iterable[LinkAspect]) -> AspectOutcomes:
     """Returns the outcome of each aspect. Only one that was `compared` can be equal."""
     outcomes = dict.fromkeys(LinkAspect, LinkOutcome.UNKNOWN) | dict.fromkeys(compared, LinkOutcome.EQUAL)
     for finding in findings:
-        for aspect in finding.aspects if finding.weight.matters else ():
-            if finding.kind not in _NOT_COMPARED:
+        for aspect in finding.aspects:
+            if finding.level is Level.WARNING:
                 outcomes[aspect] = LinkOutcome.DIFFERENT
-            elif outcomes[aspect] is LinkOutcome.EQUAL:
+            elif finding.level is Level.UNKNOWN and outcomes[aspect] is LinkOutcome.EQUAL:
                 outcomes[aspect] = LinkOutcome.UNKNOWN
-    return outcomes
+    return AspectOutcomes(**{aspect.value: outcome for aspect, outcome in outcomes.items()})
 
 
 def by_weight(findings: Iterable[LinkFinding]) -> list[LinkFinding]:
     """Returns each finding once, those that matter first."""
     return sorted(dict.fromkeys(findings), key=lambda finding: not finding.weight.matters)
-
-
-def some_names(names: Sequence[str]) -> str:
-    return ", ".join(names[:_NAMED]) + (f" and {len(names) - _NAMED} more" if len(names) > _NAMED else "")
