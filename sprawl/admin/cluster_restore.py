@@ -10,13 +10,14 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
 
 from crc32c import crc32c
 
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
+from sprawl.contract.restore import DrawnBack, RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
 from sprawl.groups.requests import StoredGroup
@@ -60,8 +61,8 @@ class RestoreRequest:
     execute: bool
 
 
-async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest) -> dict[str, Any]:
-    """Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
+async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest) -> RestoreReport:
+    """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
     _refuse_if_used(runtime, request.data_dir)
     try:
         etag = await marker_etag(store)
@@ -87,8 +88,8 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     }
     groups = restore_groups(backup.groups, ends, now_ms)
     report = _summary(plan, groups, lost, 1 + len(request.others))
-    report["grown_topics"] = list(there.grown_topics)
-    report["state"] = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
+    report.grown_topics = list(there.grown_topics)
+    report.state = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
     if request.execute:
         cluster_id = text_of(new_uuid(runtime.token_bytes))
         draft = f"{request.data_dir}/{_DRAFT}"
@@ -102,7 +103,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
             os.umask(before)
         await adopt(store, plan, cluster_id, request.node_id, groups.records, etag=etag, now_ms=now_ms)
         _move_up(runtime, draft, request.data_dir)
-        report["new_cluster_id"] = cluster_id
+        report.new_cluster_id = cluster_id
     return report
 
 
@@ -187,46 +188,41 @@ def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
 # -- what is shown ---------------------------------------------------------------------------------------------
 
 
-def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], nodes: int) -> dict[str, Any]:
+def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], nodes: int) -> RestoreReport:
     backup = plan.backup
     partitions = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     times = [backup.extents_ms.get((topic.id, partition.index)) for topic, partition in partitions]
     complete_until = _time_text(None if (complete := backup.completeness) is None else complete.until_ms)
-    return {
-        "cluster_id": backup.cluster_id,
-        "new_cluster_id": None,
-        "backup_written": _time_text(backup.time_ms),
-        "known_until": _time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
-        "complete_until": complete_until,
-        "split_transactions": _split_transactions(complete_until),
-        "topics_without_backup": backup.left_out,
-        "topics": len(plan.topics),
-        "groups": len(groups.groups),
-        "unreadable_group_records": groups.unreadable,
-        "commits_drawn_back": [asdict(commit) for commit in groups.drawn_back],
-        "damages": damages,
-        "partitions": [
-            _row(topic.name, min(topic.replicas, nodes), topic.replicas, partition)
-            | {"known_until": _time_text(time_ms)}
+    return RestoreReport(
+        cluster_id=backup.cluster_id,
+        new_cluster_id=None,
+        backup_written=_time_text(backup.time_ms),
+        known_until=_time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
+        complete_until=complete_until,
+        split_transactions=_split_transactions(complete_until),
+        topics_without_backup=backup.left_out,
+        topics=len(plan.topics),
+        groups=len(groups.groups),
+        unreadable_group_records=groups.unreadable,
+        commits_drawn_back=groups.drawn_back,
+        damages=damages,
+        partitions=[
+            _row(topic.name, min(topic.replicas, nodes), topic.replicas, partition, time_ms)
             for (topic, partition), time_ms in zip(partitions, times, strict=True)
         ],
-    }
+    )
 
 
-def _split_transactions(complete_until: str | None) -> dict[str, str | None]:
+def _split_transactions(complete_until: str | None) -> SplitTransactions:
     """Warns that the uploads of partitions end at different times, also in the middle of a transaction."""
     when = f"after {complete_until}" if complete_until else "at any time (the backup does not tell a limit)"
-    return {
-        "after": complete_until,
-        "message": (
-            f"a transaction that was committed {when} may be restored in one partition and missing in another. So may "
-            "an earlier one that wrote to a topic without a backup, or to offsets listed as missing"
-        ),
-        "advice": (
-            "before consumers start, compare the topics and group offsets that your transactions write together, and "
-            "produce the missing records again"
-        ),
-    }
+    return SplitTransactions(
+        after=complete_until,
+        message=f"a transaction that was committed {when} may be restored in one partition and missing in another. "
+        "So may an earlier one that wrote to a topic without a backup, or to offsets listed as missing",
+        advice="before consumers start, compare the topics and group offsets that your transactions write together, "
+        "and produce the missing records again",
+    )
 
 
 def _had(item: StateItem, cluster: ClusterBody) -> bool:
@@ -236,50 +232,41 @@ def _had(item: StateItem, cluster: ClusterBody) -> bool:
     return cluster.lost_names.get(item.key) != ()
 
 
-def _state_row(item: StateItem, plan: RestorePlan) -> dict[str, Any]:
+def _state_row(item: StateItem, plan: RestorePlan) -> RestoredStateRow:
     cluster = plan.backup.cluster
     is_too_old = item.verbatim and cluster.records is None
     lacks_records = any(topic.partitions[0].losses for topic in plan.topics if topic.topic.name == item.topic)
     outcome = AfterRestore.LOST if is_too_old or lacks_records else item.after_restore
-    return {
-        "item": item.key,
-        "holds": item.holds,
-        "after_restore": outcome.value,
-        "names": list(cluster.lost_names[item.key]) if item.key in cluster.lost_names else None,
-        "advice": item.advice if outcome is AfterRestore.LOST else "",
-    }
+    return RestoredStateRow(
+        item=item.key,
+        holds=item.holds,
+        after_restore=outcome.value,
+        names=list(cluster.lost_names[item.key]) if item.key in cluster.lost_names else None,
+        advice=item.advice if outcome is AfterRestore.LOST else "",
+    )
 
 
 def _time_text(time_ms: int | None) -> str | None:
     return None if time_ms is None else datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
 
 
-def _row(topic: str, replicas: int, replicas_before: int, partition: RestoredPartition) -> dict[str, Any]:
-    return {
-        "id": f"{topic}-{partition.index}",
-        "topic": topic,
-        "partition": partition.index,
-        "start": partition.start,
-        "last_offset": partition.end - 1 if partition.end > partition.start else None,
-        "next_offset": partition.end,
-        "segments": len(partition.segments),
-        "bytes": sum(backed.segment.size for backed in partition.segments),
-        "replicas": replicas,
-        "replicas_before": replicas_before,
-        "missing": [str(loss) for loss in partition.losses],
-    }
-
-
-@dataclass(frozen=True, slots=True)
-class DrawnBack:
-    """An offset behind the end of a restored log, moved to that end. The next records there get these offsets, and the
-    group must not skip them."""
-
-    group: str
-    topic: str
-    partition: int
-    committed: int
-    restored: int
+def _row(
+    topic: str, replicas: int, replicas_before: int, partition: RestoredPartition, time_ms: int | None
+) -> RestoredPartitionRow:
+    return RestoredPartitionRow(
+        id=f"{topic}-{partition.index}",
+        topic=topic,
+        partition=partition.index,
+        start=partition.start,
+        last_offset=partition.end - 1 if partition.end > partition.start else None,
+        next_offset=partition.end,
+        segments=len(partition.segments),
+        bytes=sum(backed.segment.size for backed in partition.segments),
+        replicas=replicas,
+        replicas_before=replicas_before,
+        missing=[str(loss) for loss in partition.losses],
+        known_until=_time_text(time_ms),
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,6 +25,7 @@ from typing import Any, Final, get_args
 import typer
 from typer.core import TyperCommand, TyperGroup
 from typer.main import get_command_from_info
+from typer.models import CommandInfo
 
 from sprawl.admin.errors import tolerate
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, own_verb, translated, verb_first
@@ -93,7 +94,7 @@ class ModuleGroup(CommandGroup):
         super().__init__(**settings)
         self._modules = [self.first_module]
         """Modules that are not imported yet."""
-        self._declared: dict[str, Any] = {}
+        self._declared: dict[str, CommandInfo] = {}
         """Commands by verb. Typer takes milliseconds to build one, and so builds only those that are looked for."""
 
     @property
@@ -114,6 +115,7 @@ class ModuleGroup(CommandGroup):
                 from sprawl.admin.options import with_cluster  # commands have imported it
 
                 info = copy(self._declared[verb])
+                assert info.callback is not None, "a decorator has declared it"
                 info.callback = with_cluster(info.callback)
                 self.commands[verb] = get_command_from_info(info, pretty_exceptions_short=True, rich_markup_mode=None)
         return super().get_command(ctx, cmd_name)

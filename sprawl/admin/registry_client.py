@@ -5,19 +5,23 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Any, Final, TypeVar
 from urllib.parse import quote
+
+from msgspec import ValidationError, convert, to_builtins
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import target
 from sprawl.admin.schema_settings import registry_for
-from sprawl.admin.session import run
+from sprawl.admin.session import Session, run
+from sprawl.contract.subjects import RegisteredVersion, SchemaDraft
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, ClusterRefusedError
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.errors import RegistryError
 from sprawl.schemas.registry import RegistryUrl, ask_first
 from sprawl.schemas.settings import RegistrySettings
 
+A = TypeVar("A")
 _EXITS: Final = {401: DENIED, 403: DENIED, 404: NOT_FOUND, 409: CONFLICT}
 _OF_NODES: Final = "/v1/schema-registry"
 _AT_ONCE: Final = 1000
@@ -30,43 +34,51 @@ class RegistryClient:
         self._other = registry_for(options, bootstrap)
         self._where = target(bootstrap, timeout, http)
 
-    def ask(self, method: str, path: str, body: Any = None) -> Any:
+    def ask(
+        self, method: str, path: str, body: SchemaDraft | None = None, *, answer: type[A], missing: A | None = None
+    ) -> A:
+        """Returns the registry's answer; `missing`, if it is given and the registry does not have the subject."""
         try:
-            return self.answer(method, path, body)
+            typed: A = convert(self._json(method, path, body), answer)
+        except ValidationError as problem:
+            fail(f"schema registry: the answer to {method} {path} has an unknown form: {problem}", REFUSED)
         except ClusterRefusedError as problem:
+            if missing is not None and problem.exit_code == NOT_FOUND:
+                return missing
             fail(str(problem), problem.exit_code)
+        return typed
 
-    def answer(self, method: str, path: str, body: Any = None) -> Any:
+    def _json(self, method: str, path: str, body: SchemaDraft | None) -> object:
         """Raises `ClusterRefusedError`."""
         if self._other is not None:
-            return _answer_of(self._other, method, path, body, self._where.timeout)
-        found: list[Any] = []
+            return _answer_of(self._other, method, path, to_builtins(body), self._where.timeout)
 
-        async def work(session: Any) -> None:
+        async def work(session: Session) -> object:
             try:
-                found.append(await session.http(method, _OF_NODES + path, body))
-            except ClusterRefusedError as problem:
-                found.append(problem)
+                return await session.http(method, _OF_NODES + path, body, answer=object)
+            except ClusterRefusedError as problem:  # `run` would end the command
+                return problem
 
-        run(self._where, work, once=True)
-        if isinstance(found[0], ClusterRefusedError):
-            raise found[0]
-        return found[0]
+        outcome = run(self._where, work, once=True)
+        if isinstance(outcome, ClusterRefusedError):
+            raise outcome
+        return outcome
 
-    def newest(self) -> list[dict[str, Any]]:
+    def newest(self) -> list[RegisteredVersion]:
         """Returns the newest version of each subject."""
-        found: dict[str, dict[str, Any]] = {}
+        by_subject: dict[str, RegisteredVersion] = {}
         while True:
-            page = self.ask("GET", f"/schemas?latestOnly=true&offset={len(found)}&limit={_AT_ONCE}")
-            before = len(found)
-            found |= {each["subject"]: each for each in page}
-            if len(page) < _AT_ONCE or len(found) == before:
-                return list(found.values())
+            before = len(by_subject)
+            path = f"/schemas?latestOnly=true&offset={before}&limit={_AT_ONCE}"
+            page = self.ask("GET", path, answer=list[RegisteredVersion])
+            by_subject |= {schema.subject: schema for schema in page}
+            if len(page) < _AT_ONCE or len(by_subject) == before:
+                return list(by_subject.values())
 
-    def version(self, subject: str, version: int | None) -> dict[str, Any]:
+    def version(self, subject: str, version: int | None) -> RegisteredVersion:
         """Returns the newest version unless one is named."""
-        found: dict[str, Any] = self.ask("GET", f"/subjects/{quote(subject, safe='')}/versions/{version or 'latest'}")
-        return found
+        path = f"/subjects/{quote(subject, safe='')}/versions/{version or 'latest'}"
+        return self.ask("GET", path, answer=RegisteredVersion)
 
 
 def _answer_of(settings: RegistrySettings, method: str, path: str, body: Any, seconds: float) -> Any:
@@ -74,10 +86,10 @@ def _answer_of(settings: RegistrySettings, method: str, path: str, body: Any, se
     addresses = [RegistryUrl(url, settings, RealRuntime()) for url in settings.urls]
     try:
         answer = asyncio.run(ask_first(addresses, method, path, sent, seconds))
-        told = json.loads(answer.body or b"null")
+        content = json.loads(answer.body or b"null")
     except (RegistryError, ValueError) as problem:
         raise ClusterRefusedError(f"schema registry: {problem}", UNREACHABLE) from None
     if answer.status >= 400:
-        detail = told.get("message", told) if isinstance(told, dict) else told
+        detail = content.get("message", content) if isinstance(content, dict) else content
         raise ClusterRefusedError(f"{detail}", _EXITS.get(answer.status, REFUSED))
-    return told
+    return content

@@ -12,11 +12,12 @@ from asyncio.tasks import sleep
 from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 from sprawl.admin.kafka_logs import Examined, KafkaLogError, KafkaPartition, batches, examine, look_into
 from sprawl.admin.session import Session
 from sprawl.client.topic_client import Leader, TopicClient, fetch_of
+from sprawl.contract.local_commands import ImportedPartition
 from sprawl.contract.topics import NewTopic
 from sprawl.groups.records import TOPIC, OffsetRecord, decode
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -91,8 +92,8 @@ def examined(partitions: tuple[KafkaPartition, ...], request: ImportRequest, rea
 
 async def imported(
     session: Session, sources: list[Source], request: ImportRequest, sent: Told, *, execute: bool
-) -> list[Any]:
-    """A row for each partition. Raises `ClusterRefusedError`."""
+) -> list[ImportedPartition]:
+    """Imports the partitions, or only checks them. Returns a row for each. Raises `ClusterRefusedError`."""
     by_topic: dict[str, list[Source]] = {}
     for each in sources:
         by_topic.setdefault(request.to or each.kafka.topic, []).append(each)
@@ -103,7 +104,9 @@ async def imported(
         except ClusterRefusedError as refusal:
             if not request.skip_existing or refusal.exit_code != CONFLICT:
                 raise
-            rows += [{**_row(topic, each, 0, execute=False), "state": LEFT_OUT} for each in sources_of_topic]
+            for source in sources_of_topic:
+                rows.append(_row(topic, source, 0, execute=False))
+                rows[-1].state = LEFT_OUT
     for topic, some in works:
         for source, at in some:
             if execute:
@@ -236,24 +239,24 @@ def chunks(found: Iterator[bytearray], at: int, passed: Told) -> Iterator[bytes]
         yield bytes(chunk)
 
 
-def _row(topic: str, source: Source, at: int, *, execute: bool) -> dict[str, Any]:
+def _row(topic: str, source: Source, at: int, *, execute: bool) -> ImportedPartition:
     found = source.found
     state = "already there" if at >= max(found.end, 1) else "imported" if execute else "continues" if at else "new"
-    return {
-        "topic": topic,
-        "partition": source.index,
-        "state": state,
-        "first": found.start,
-        "end": found.end,
-        "records": found.records,
-        "bytes": found.bytes,
-        "aborted": found.aborted,
-        "undecided": found.undecided,
-        "high_watermark": source.kafka.high_watermark,
-        "newest_ms": found.newest_ms,
-        "damage": found.damage,
-        "from": str(source.kafka.path),
-    }
+    return ImportedPartition(
+        topic=topic,
+        partition=source.index,
+        state=state,
+        first=found.start,
+        end=found.end,
+        records=found.records,
+        bytes=found.bytes,
+        aborted=found.aborted,
+        undecided=found.undecided,
+        high_watermark=source.kafka.high_watermark,
+        newest_ms=found.newest_ms,
+        damage=found.damage,
+        source=str(source.kafka.path),
+    )
 
 
 GroupOffsets = Mapping[str, Mapping[Partition, int]]

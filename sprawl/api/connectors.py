@@ -14,7 +14,7 @@ from urllib.parse import quote
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import array, integer, nullable, obj, settings, text
+from sprawl.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.registry import RegistryUrl, ask_first
@@ -33,62 +33,49 @@ _WITH_PASSWORD: Final = re.compile(
 _HIDDEN: Final = "(hidden)"
 _TURN: Final = 10
 """Connectors whose settings are looked through at once."""
-TASK = obj({"id": integer(), "state": text(), "worker": text(), "trace": nullable("string", "Error of a failed task.")})
-CONNECTOR = obj(
-    {
-        "name": text(),
-        "type": text(enum=["source", "sink", "unknown"]),
-        "state": text("For example RUNNING, PAUSED, STOPPED or FAILED."),
-        "worker": text(),
-        "trace": nullable("string", "Error of a failed connector."),
-        "tasks": array(TASK),
-        "config": settings("Values that may be secrets are hidden. Send `(hidden)` back to keep them."),
-    }
-)
-ACTION = obj({"action": text("`restart` also restarts the tasks.", enum=["restart", "pause", "resume", "stop"])})
 
 
 class ConnectorRoutes(HttpRoutes):
-    @route("GET", "/v1/connectors", array(CONNECTOR), problems=(409, 501))
-    async def list_connectors(self, call: ApiCall) -> list[dict[str, Any]]:
+    @route("GET", "/v1/connectors", problems=(409, 501))
+    async def list_connectors(self, call: ApiCall) -> list[ConnectorStatus]:
         """Connectors of the Kafka Connect cluster that `sprawl.connect.url` names."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         found = await self._ask("GET", "/connectors?expand=status&expand=info")
         return [_connector(name, found[name]) async for name in in_turns(sorted(found), _TURN)]
 
-    @route("POST", "/v1/connectors/{connector}", body=ACTION, problems=(404, 501))
-    async def control_connector(self, call: ApiCall) -> None:
+    @route("POST", "/v1/connectors/{connector}", problems=(404, 501))
+    async def control_connector(self, call: ApiCall, connector: str, body: ConnectorAction) -> None:
         """Restart, pause, resume or stop."""
         self._cluster.require(call.caller, Operation.ALTER)
-        path, action = f"/connectors/{quote(call.path['connector'], safe='')}", call.body["action"]
+        path, action = f"/connectors/{quote(connector, safe='')}", body.action
         if action == "restart":
             await self._ask("POST", f"{path}/restart?includeTasks=true")
         else:
             await self._ask("PUT", f"{path}/{action}")
-        self._audit(call, action)
+        self._audit(call, connector, action)
 
-    @route("PUT", "/v1/connectors/{connector}/config", body=settings(), problems=(404, 409, 422, 501))
-    async def configure_connector(self, call: ApiCall) -> None:
+    @route("PUT", "/v1/connectors/{connector}/config", problems=(404, 409, 422, 501))
+    async def configure_connector(self, call: ApiCall, connector: str, body: dict[str, str | None]) -> None:
         """Create a connector, or replace its configuration."""
         self._cluster.require(call.caller, Operation.ALTER)
-        path = f"/connectors/{quote(call.path['connector'], safe='')}/config"
-        config = dict(call.body)
+        path = f"/connectors/{quote(connector, safe='')}/config"
+        config = dict(body)
         if _HIDDEN in config.values():
             before = await self._ask("GET", path)
             config = {name: before.get(name) if value == _HIDDEN else value for name, value in config.items()}
         await self._ask("PUT", path, config)
-        self._audit(call, "configure")
+        self._audit(call, connector, "configure")
 
     @route("DELETE", "/v1/connectors/{connector}", problems=(404, 409, 501))
-    async def delete_connector(self, call: ApiCall) -> None:
+    async def delete_connector(self, call: ApiCall, connector: str) -> None:
         """Delete a connector."""
         self._cluster.require(call.caller, Operation.ALTER)
-        await self._ask("DELETE", f"/connectors/{quote(call.path['connector'], safe='')}")
-        self._audit(call, "delete")
+        await self._ask("DELETE", f"/connectors/{quote(connector, safe='')}")
+        self._audit(call, connector, "delete")
 
-    def _audit(self, call: ApiCall, action: str) -> None:
+    def _audit(self, call: ApiCall, connector: str, action: str) -> None:
         audit = self._cluster.services.metadata.audit
-        audit.done(call.caller, "connectors-changed", [f"{call.path['connector']}: {action}"])
+        audit.done(call.caller, "connectors-changed", [f"{connector}: {action}"])
 
     def _settings(self) -> RegistrySettings:
         services = self._cluster.services
@@ -112,11 +99,11 @@ class ConnectorRoutes(HttpRoutes):
         if answer.status < 300:
             return found
         status = answer.status if answer.status in (404, 409) else 422 if answer.status < 500 else 503
-        told = found.get("message") if isinstance(found, dict) else None
-        if not told:
-            told = f"it gave no reason (HTTP status {answer.status}); see the log of its worker"
-            told = "it takes no names with a slash" if "%2F" in path else told
-        raise Problem(status, f"Kafka Connect: {told}")
+        reason = found.get("message") if isinstance(found, dict) else None
+        if not reason:
+            reason = f"it gave no reason (HTTP status {answer.status}); see the log of its worker"
+            reason = "it takes no names with a slash" if "%2F" in path else reason
+        raise Problem(status, f"Kafka Connect: {reason}")
 
 
 def _is_secret(name: str, value: str) -> bool:
@@ -124,21 +111,21 @@ def _is_secret(name: str, value: str) -> bool:
     return _WITH_PASSWORD.search(value) is not None or (_SECRET.search(name) is not None and not value.startswith("${"))
 
 
-def _connector(name: str, found: Mapping[str, Any]) -> dict[str, Any]:
+def _connector(name: str, found: Mapping[str, Any]) -> ConnectorStatus:
     status, info = found.get("status", {}), found.get("info", {})
     own = status.get("connector", {})
-    return {
-        "name": name,
-        "type": info.get("type") if info.get("type") in ("source", "sink") else "unknown",
-        "state": str(own.get("state", "UNASSIGNED")),
-        "worker": str(own.get("worker_id", "")),
-        "trace": own.get("trace"),
-        "tasks": [
-            {"id": each["id"], "state": each["state"], "worker": each["worker_id"], "trace": each.get("trace")}
-            for each in status.get("tasks", ())
+    return ConnectorStatus(
+        name=name,
+        type=info.get("type") if info.get("type") in ("source", "sink") else "unknown",
+        state=str(own.get("state", "UNASSIGNED")),
+        worker=str(own.get("worker_id", "")),
+        trace=own.get("trace"),
+        tasks=[
+            ConnectorTask(task["id"], task["state"], task["worker_id"], task.get("trace"))
+            for task in status.get("tasks", ())
         ],
-        "config": {
+        config={
             name: _HIDDEN if value and _is_secret(name, str(value)) else value
             for name, value in sorted(info.get("config", {}).items())
         },
-    }
+    )

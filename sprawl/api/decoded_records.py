@@ -4,14 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
+
+from msgspec import UNSET, structs
 
 from sprawl.api.declarations import CLIENT_ID, Caller
-from sprawl.api.shapes import integer, obj, text
 from sprawl.config.definitions import ConfigError
+from sprawl.contract.fields import Omittable
+from sprawl.contract.records import (
+    Base64Bytes,
+    DecodedPart,
+    DecodedParts,
+    FoundRecord,
+    LeftOutRecord,
+    ShownBytes,
+    ShownHeader,
+    ShownRecord,
+)
 from sprawl.node.services import Services
 from sprawl.operations.record_schemas import RecordSchemas
-from sprawl.reading.left_out import LeftOut, LeftOutCause
+from sprawl.reading.field_mask import MaskedRecord
+from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import ReadQuota
 from sprawl.reading.reader import RecordContents, RecordReader
 from sprawl.reading.topic_mask import TopicMask
@@ -19,8 +32,8 @@ from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import Decoded
 from sprawl.schemas.errors import NotFramed, SchemaError
-from sprawl.schemas.exact_json import write_json
-from sprawl.schemas.framing import SchemaName
+from sprawl.schemas.exact_json import bytes_to_json, write_json
+from sprawl.schemas.framing import RecordPart, SchemaName
 from sprawl.schemas.registry import schema_path, subject_path
 from sprawl.schemas.settings import RegistrySettings, registry_settings
 from sprawl.schemas.topic_subjects import TopicPart
@@ -33,15 +46,6 @@ _REGISTRY_SECONDS: Final = 3.0
 """A silent registry delays one answer by this time, and then counts as silent for a while."""
 _DECODED_CHARACTERS: Final = 24 * 1024 * 1024
 """Decoded keys and values of one answer. A schema repeats the names of fields, so they exceed the records by far."""
-
-LEFT_OUT = obj(
-    {
-        "partition": integer(),
-        "offset": integer(),
-        "cause": text(enum=[str(cause) for cause in LeftOutCause]),
-        "problem": text(),
-    }
-)
 
 
 class RequestReaders:
@@ -106,29 +110,45 @@ class DecodedTexts:
     def __init__(self) -> None:
         self._room = _DECODED_CHARACTERS
 
-    async def of(self, reader: RecordReader, records: Sequence[Record]) -> list[dict[str, Any]]:
+    async def of(self, reader: RecordReader, records: Sequence[Record]) -> list[Omittable[DecodedParts]]:
         """Returns the content of each part that names a schema, or the reason why it is missing."""
         return await reader.contents(records, self._texts)
 
-    def _texts(self, contents: RecordContents) -> dict[str, Any]:
-        return {
-            str(part): self._text(content) if isinstance(content, Decoded) else {"problem": str(content)}
+    def _texts(self, contents: RecordContents) -> Omittable[DecodedParts]:
+        parts = {
+            part: self._text(content) if isinstance(content, Decoded) else DecodedPart(problem=str(content))
             for part, content in contents.items()
             if not isinstance(content, NotFramed)
         }
+        return DecodedParts(parts.get(RecordPart.KEY, UNSET), parts.get(RecordPart.VALUE, UNSET)) if parts else UNSET
 
-    def _text(self, content: Decoded) -> dict[str, str]:
+    def _text(self, content: Decoded) -> DecodedPart:
         if self._room > 0:
             json_text = write_json(content.value)
             self._room -= len(json_text)
             if self._room >= 0:
-                return {"json": json_text, "schema": str(content.schema)}
+                return DecodedPart(json=json_text, schema=str(content.schema))
         limit = f"{_DECODED_CHARACTERS >> 20} MiB"
-        return {"problem": f"the decoded records of this answer exceed {limit}: ask for fewer records"}
+        return DecodedPart(problem=f"the decoded records of this answer exceed {limit}: ask for fewer records")
 
 
-def left_out_json(partition: int, record: LeftOut) -> dict[str, Any]:
-    return {"partition": partition, "offset": record.offset, "cause": str(record.cause), "problem": record.problem}
+def shown_record(record: Record) -> ShownRecord:
+    headers = [ShownHeader(name, _shown(value)) for name, value in record.headers]
+    return ShownRecord(record.offset, record.timestamp, _shown(record.key), _shown(record.value), headers)
+
+
+def _shown(data: bytes | bytearray | memoryview | None) -> ShownBytes:
+    shown = bytes_to_json(data)
+    return Base64Bytes(**shown) if isinstance(shown, dict) else shown
+
+
+def found_record(partition: int, record: Record, decoded: Omittable[DecodedParts]) -> FoundRecord:
+    masked = isinstance(record, MaskedRecord) or UNSET
+    return FoundRecord(**structs.asdict(shown_record(record)), partition=partition, decoded=decoded, masked=masked)
+
+
+def left_out_record(partition: int, record: LeftOut) -> LeftOutRecord:
+    return LeftOutRecord(partition, record.offset, record.cause, record.problem)
 
 
 def settings_of(url: str) -> RegistrySettings:

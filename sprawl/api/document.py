@@ -6,25 +6,14 @@ import re
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
-from typing import Any
+from typing import Annotated, Any
 
 from sprawl.api.declarations import HttpOperation, path_parameter
-from sprawl.api.json_types import JsonType
+from sprawl.api.json_types import JsonType, json_type
 from sprawl.api.problems import CONTENT_TYPE
-from sprawl.api.shapes import array, integer, obj, text
+from sprawl.contract.problems import ProblemDetails
 
-PROBLEM = {
-    **obj(
-        {"type": text(format="uri"), "title": text(), "status": integer(), "detail": text(), "instance": text()},
-        {
-            "error": text("Kafka's name of the error."),
-            "refused": array(
-                obj({"receipt": text(), "error": text(), "detail": text()}), "Receipts that do not count."
-            ),
-        },
-    ),
-    "description": "RFC 9457 problem details.",
-}
+_PROBLEM = Annotated[ProblemDetails, "RFC 9457 problem details."]
 _LIMITS = {
     "string": ("minLength", "maxLength"),
     "array": ("minItems", "maxItems"),
@@ -63,7 +52,7 @@ def document(operations: Iterable[HttpOperation], version: str) -> dict[str, Any
         },
         "servers": [{"url": "/"}],
         "paths": paths,
-        "components": {"schemas": {"Problem": PROBLEM}},
+        "components": {"schemas": {"Problem": _schema(json_type(_PROBLEM))}},
     }
 
 

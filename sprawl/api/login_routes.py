@@ -8,7 +8,7 @@ from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.problems import Problem
 from sprawl.config.identity import Identity
-from sprawl.contract.access import CallerSession, LoginMethods, PasswordLogin
+from sprawl.contract.access import CallerSession, LoginMethods, PasswordLogin, ProviderAnswer
 from sprawl.contract.fields import Spec
 
 if TYPE_CHECKING:
@@ -56,9 +56,8 @@ class LoginRoutes(HttpRoutes):
         iss: Annotated[_FromProvider, "Issuer that answers."] = "",
     ) -> None:
         """Take the answer of the identity provider, and send the browser to the console."""
-        host = call.caller.client_host
-        headers = await self._provider().end(call.headers, host, code=code, echoed_state=state, error=error, issuer=iss)
-        call.answer_headers.extend(headers)
+        answer = ProviderAnswer(code, state, error, iss)
+        call.answer_headers.extend(await self._provider().end(call.headers, answer, call.caller.client_host))
 
     def _provider(self) -> OpenIdLogin:
         if self._openid is None:

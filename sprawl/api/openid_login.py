@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from sprawl.api.http_logins import HttpLogins, NotAdmitted, url_text
 from sprawl.config.openid import CALLBACK
+from sprawl.contract.access import ProviderAnswer
 from sprawl.runtime import Runtime
 from sprawl.security.openid import CodeRefused, OpenIdProvider, ProviderUnavailable
 
@@ -60,21 +61,19 @@ class OpenIdLogin:
         cookie = self._logins.login_cookie(headers, state, _LOGIN_MS // 1000)
         return ("Location", url), ("Set-Cookie", cookie), *_PRIVATE
 
-    async def end(
-        self, headers: Mapping[str, str], client_host: str, *, code: str, echoed_state: str, error: str, issuer: str
-    ) -> Headers:
+    async def end(self, headers: Mapping[str, str], answer: ProviderAnswer, client_host: str) -> Headers:
         """Takes the provider's answer. Returns the headers that lead to the console, with a session or a reason."""
         state = self._logins.login_state(headers)
-        if not state or not hmac.compare_digest(state.encode(), echoed_state.encode()) or self._is_old(state):
+        if not state or not hmac.compare_digest(state.encode(), answer.state.encode()) or self._is_old(state):
             return self._back(headers, "expired")
-        if issuer not in ("", self._provider.rules.issuer):  # RFC 9207
+        if answer.iss not in ("", self._provider.rules.issuer):  # RFC 9207
             return self._back(headers, "refused")
-        if error or not code:
-            log.info("login with %s ended: %r", self._provider.rules.issuer, error[:100])
+        if answer.error or not answer.code:
+            log.info("login with %s ended: %r", self._provider.rules.issuer, answer.error[:100])
             return self._back(headers, "refused")
         try:
             person = await self._provider.user_of(
-                code,
+                answer.code,
                 self._redirect_url(headers),
                 self._derived("nonce", state),
                 self._derived("verifier", state),

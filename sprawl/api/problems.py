@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import json
 import math
-from typing import Any, Final
+from typing import Final
 
+from msgspec import UNSET, to_builtins
+
+from sprawl.contract.problems import ProblemDetails, RefusedReceipt
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNREACHABLE, USAGE, ClusterRefusedError, NoAnswerError
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reporting.http import HttpPage
@@ -99,23 +102,15 @@ class Problem(Exception):
         self.detail = detail
         self.error = error
         self.headers = headers
-        self.refused: list[dict[str, str]] = []
+        self.refused: list[RefusedReceipt] = []
         """The refused parts of a request whose other parts count."""
 
     def page(self, path: str) -> HttpPage:
-        details: dict[str, Any] = {
-            "type": "about:blank" if not self.error else f"urn:kafka:error:{self.error}",
-            "title": _REASONS[self.status],
-            "status": self.status,
-            "detail": self.detail,
-            "instance": path,
-        }
-        if self.error:
-            details["error"] = self.error
-        if self.refused:
-            details["refused"] = self.refused
+        kind = f"urn:kafka:error:{self.error}" if self.error else "about:blank"
+        title = _REASONS[self.status]
+        body = ProblemDetails(kind, title, self.status, self.detail, path, self.error or UNSET, self.refused or UNSET)
         headers = tuple((name.replace("_", "-"), value) for name, value in self.headers.items())
-        return HttpPage(self.status, CONTENT_TYPE, json.dumps(details).encode() + b"\n", headers)
+        return HttpPage(self.status, CONTENT_TYPE, json.dumps(to_builtins(body)).encode() + b"\n", headers)
 
 
 def problem_of(error: ApiError) -> Problem:

@@ -10,25 +10,22 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final, NamedTuple
 
-import msgspec
-
 from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import CLIENT_ID, Caller
-from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.contract.queues import ACKNOWLEDGE_RECEIPTS, ReceiptsCall, ReceiptsQuery, ReceivedRecords, RecordRefusal
 from sprawl.handlers.share_fetch import EXACT, by_topic
 from sprawl.quorum.image import TopicIdPartition, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import resting
-from sprawl.share.receipt_handler import ACKNOWLEDGE_RECEIPTS, ReceivedRecords, RecordRefusal
 from sprawl.share.receipts import MEMBER_BYTES, Receipt, member_id_of
 from sprawl.share.record_states import AcknowledgeType
 from sprawl.share.share_sessions import SESSIONLESS
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.messages import EnvelopeResponse, ShareFetchRequest, ShareFetchResponse
+from sprawl_protocol.messages import ShareFetchRequest, ShareFetchResponse
 from sprawl_protocol.messages.share_groups import (
     ShareFetchRequestFetchPartition,
     ShareFetchRequestFetchTopic,
@@ -38,7 +35,6 @@ from sprawl_protocol.records import Record
 
 _FETCH_SECONDS: Final = 3.0
 """Time for a leader's answer. It does not wait for records, but for up to a second for a state that it loads."""
-_ACKNOWLEDGE_SECONDS: Final = 10.0
 _SILENT_SECONDS: Final = 3.0
 """Time for which a leader that did not answer is left out, so that it holds up no records of the others."""
 _MOST_BYTES: Final = 2 * LARGEST_RECORD
@@ -139,7 +135,8 @@ class QueueLeaders:
         )
         try:
             if self._checked_epochs.get(node) != broker.epoch:  # an older version would lock records for no receipt
-                await self._send(caller, node, request.group_id or "", [], _FETCH_SECONDS)
+                probe = ReceiptsCall(ACKNOWLEDGE_RECEIPTS.name, seconds=_FETCH_SECONDS)
+                await self._send(caller, node, probe, ReceiptsQuery(request.group_id or "", []))
                 self._checked_epochs[node] = broker.epoch
             own = self._services.shares.fetch.share_fetch
             answer: ShareFetchResponse = await self._forwarder.ask(node, own, context, request, _FETCH_SECONDS)
@@ -211,7 +208,7 @@ class QueueLeaders:
             for receipts in deliveries
         ]
         try:
-            answer = await self._send(caller, node, group_id, parts, _ACKNOWLEDGE_SECONDS)
+            answer = await self._send(caller, node, ACKNOWLEDGE_RECEIPTS, ReceiptsQuery(group_id, parts))
         except ApiError as refusal:
             return dict.fromkeys(itertools.chain(*deliveries), refusal)
         except ClientError as problem:
@@ -226,21 +223,13 @@ class QueueLeaders:
         }
 
     async def _send(
-        self, caller: Caller, node: int, group_id: str, parts: Sequence[ReceivedRecords], seconds: float
+        self, caller: Caller, node: int, call: ReceiptsCall, query: ReceiptsQuery
     ) -> list[list[RecordRefusal]]:
         """Raises `ApiError`, `ClientError`."""
         if node < 0:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, "the partition has no leader")
-        fields = {"group": group_id, "parts": msgspec.to_builtins(parts)}
-        if node == self._forwarder.node_id:
-            answer = await self._services.shares.receipts.acknowledge(caller, fields)
-        else:
-            request = envelope_of(caller.principal, caller.client_host, ACKNOWLEDGE_RECEIPTS, fields)
-            lane = f"receipts{next(self._lanes)}"
-            answer = result_of(
-                await self._services.peers.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane)
-            )
-        return msgspec.convert(answer, list[list[RecordRefusal]])
+        lane = f"receipts{next(self._lanes)}"
+        return await self._services.metadata.calls.ask_node(node, call, query, caller, lane=lane)
 
 
 def _fetch_request(

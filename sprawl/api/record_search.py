@@ -15,28 +15,36 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from enum import StrEnum
 from functools import partial
 from heapq import merge
 from math import inf
 from operator import itemgetter
-from typing import Any, Final
+from typing import Final, TypeVar
+
+from msgspec import UNSET
 
 from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, route
-from sprawl.api.decoded_records import LEFT_OUT, DecodedTexts, left_out_json
+from sprawl.api.decoded_records import DecodedTexts, found_record, left_out_record
 from sprawl.api.problems import Problem
-from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS, RECORD, record_json
-from sprawl.api.shapes import INT64, array, boolean, integer, obj, text
+from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS
 from sprawl.client.topic_client import LED_ELSEWHERE
+from sprawl.contract.fields import or_none
+from sprawl.contract.records import (
+    MOST_SEARCHED_PARTITIONS,
+    FoundRecords,
+    SearchOrder,
+    SearchPosition,
+    SearchRequest,
+    SearchResult,
+)
 from sprawl.operations.errors import NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.record_reading import search_cursor
 from sprawl.reading.batches import BatchPiece, StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
 from sprawl.reading.cursor import TopicCursor
-from sprawl.reading.field_mask import MaskedRecord
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reading.reader import RecordReader
@@ -49,8 +57,7 @@ from sprawl_protocol.keyed_records import keyed_records
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
 
-MOST_PARTITIONS: Final = 100
-MOST_RECORDS: Final = 500
+F = TypeVar("F", bound=FoundRecords)
 _SECONDS: Final = 0.12
 """No round begins after this time. Callers see the progress, and can continue."""
 _ROUND: Final = 2000
@@ -66,68 +73,6 @@ _FITS: Final = 0.8
 """Part of `_READ_MOST` that the estimate of the next batches may fill."""
 _TO_END: Final = 2**53 - 1
 """Offset that stands for the end of a partition. Programs in JavaScript know no larger whole number."""
-
-
-class SearchOrder(StrEnum):
-    NEWEST = "newest"
-    OLDEST = "oldest"
-
-
-POSITION = obj(
-    {"partition": integer(minimum=0), "offset": integer(minimum=0)},
-    {"time": integer("Timestamp of the last record before this position. Keeps searches in order of time.")},
-)
-_PART: Final = obj(
-    {},
-    {
-        "json": text("The content as JSON text, so that long numbers keep all digits."),
-        "schema": text("Id of the schema, and the name of the message behind `#`."),
-        "problem": text("Reason why the content could not be decoded."),
-    },
-)
-DECODED: Final = {
-    **obj({}, {"key": _PART, "value": _PART}),
-    "description": "Key and value that name a schema, if the node knows the registry (`sprawl.schema.registry.url`).",
-}
-_MASKED: Final = boolean("True: fields are hidden, so do not produce the record again.")
-FOUND = obj({"partition": integer(), **RECORD["properties"]}, {"decoded": DECODED, "masked": _MASKED})
-WANTED = obj(
-    {},
-    {
-        "order": text("`newest`: from the end back. `oldest`: onwards.", enum=[str(each) for each in SearchOrder]),
-        "partitions": array(integer(minimum=0), minItems=1, maxItems=MOST_PARTITIONS),
-        "positions": array(
-            POSITION,
-            "Goes on from here: `newest` before these offsets, `oldest` at them.",
-            minItems=1,
-            maxItems=MOST_PARTITIONS,
-        ),
-        "since": integer(
-            "Leaves out older records, by timestamp in milliseconds since 1970.", minimum=0, maximum=INT64
-        ),
-        "contains": text(
-            "Text in the key, the value or a header. Case and JSON escapes do not matter.", maxLength=1000
-        ),
-        "filter": text('Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'),
-        "limit": integer("Number of records. Default: 50.", minimum=1, maximum=MOST_RECORDS),
-    },
-)
-RESULT = obj(
-    {
-        "records": array(FOUND),
-        "left_out": array(LEFT_OUT, "Records that cannot be read or searched, and may be matches."),
-        "held_back": array(integer(), "Partitions with records behind an open transaction, which are not searched."),
-        "positions": array(POSITION, "`positions` of the next search in the same order."),
-        "ends": array(POSITION, "`positions` of a search that follows new records (`oldest`)."),
-        "scanned": integer("Number of records that were searched."),
-        "left": integer("Number of offsets that are left to search, without those of unavailable partitions."),
-        "finished": boolean("True if no records are left in this order, and no partition is unavailable."),
-        "unavailable": array(
-            integer(),
-            "Partitions whose leader does not answer now. A search with these `positions` tries again.",
-        ),
-    }
-)
 
 
 @dataclass(slots=True)
@@ -164,10 +109,10 @@ class SearchedPartition:
             return -inf
         return -self.reached if order is SearchOrder.NEWEST else self.reached
 
-    def position(self, order: SearchOrder, taken: int) -> dict[str, int]:
+    def position(self, order: SearchOrder, taken: int) -> SearchPosition:
         """Returns the position for the next search if this answer has `taken` matches."""
         offset, reached = self._after(order, taken)
-        return {"partition": self.partition, "offset": offset, **({} if reached is None else {"time": reached})}
+        return SearchPosition(self.partition, offset, UNSET if reached is None else reached)
 
     def add(self, matches: Sequence[Record | LeftOut]) -> None:
         self.matches += matches
@@ -271,30 +216,22 @@ def _has_plain_keys(piece: BatchPiece) -> bool:
 
 
 async def answer_with(
-    reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], facts: Mapping[str, Any]
-) -> EncodedAnswer[Any]:
-    """Returns an answer with `records` and `left_out`. `matches` come with their partitions."""
+    reader: RecordReader, matches: Sequence[tuple[int, Record | LeftOut]], answer: F
+) -> EncodedAnswer[F]:
+    """Adds the `matches`, which come with their partitions, to an answer, and encodes it."""
     records = [(partition, record) for partition, record in matches if isinstance(record, Record)]
-    left_out = [left_out_json(partition, record) for partition, record in matches if isinstance(record, LeftOut)]
+    answer.left_out = [
+        left_out_record(partition, record) for partition, record in matches if isinstance(record, LeftOut)
+    ]
     decoded = await DecodedTexts().of(reader, [record for _, record in records])
     if reader.quota is not None:
         reader.quota.charge_answer(sum(size_of(record) for _, record in records))
 
-    def encode() -> EncodedAnswer[Any]:
-        shown = [found_json(*match, parts) for match, parts in zip(records, decoded, strict=True)]
-        return EncodedAnswer.of({"records": shown, "left_out": left_out, **facts})
+    def encode() -> EncodedAnswer[F]:
+        answer.records = [found_record(*match, parts) for match, parts in zip(records, decoded, strict=True)]
+        return EncodedAnswer.of(answer)
 
     return await reader.run(encode, is_short=not records)
-
-
-def found_json(partition: int, record: Record, decoded: dict[str, Any]) -> dict[str, Any]:
-    """Returns a record as `FOUND` describes it."""
-    return {
-        "partition": partition,
-        **record_json(record),
-        **({"decoded": decoded} if decoded else {}),
-        **({"masked": True} if isinstance(record, MaskedRecord) else {}),
-    }
 
 
 def _in_order(
@@ -365,19 +302,17 @@ class _Search:
 
 
 class SearchRoutes(HttpRoutes):
-    @route("POST", "/v1/topics/{topic}/search", RESULT, body=WANTED, problems=(404, 429))
-    async def search_records(self, call: ApiCall) -> EncodedAnswer[Any]:
+    @route("POST", "/v1/topics/{topic}/search", problems=(404, 429))
+    async def search_records(self, call: ApiCall, topic: str, body: SearchRequest) -> EncodedAnswer[SearchResult]:
         """Search the records of some partitions (default: the first ones). Changes nothing."""
-        body = call.body
-        order = SearchOrder(body.get("order", SearchOrder.NEWEST))
-        limit = body.get("limit", 50)
+        order, limit = body.order, body.limit
         quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
-        reader = self._cluster.readers.of(call.caller, call.path["topic"], quota)
-        matcher = self._matcher(call, reader)
-        positions = {each["partition"]: each for each in body.get("positions", ())}
-        wanted = self._partitions(call, positions)
+        reader = self._cluster.readers.of(call.caller, topic, quota)
+        matcher = self._matcher(body, reader)
+        positions = {position.partition: position for position in body.positions}
+        wanted = self._partitions(call, topic, set(positions or body.partitions))
         await quota.admit()
-        searched = await self._begin(call, wanted, order, positions)
+        searched = await self._begin(call, wanted, body, positions)
         scanned = 0
         deadline = self._cluster.runtime.clock.monotonic() + _SECONDS
         most = limit if matcher.takes_all else _ROUND
@@ -401,43 +336,42 @@ class SearchRoutes(HttpRoutes):
         absent = sorted(set(taken) - {each.partition for each in searched})
         unavailable = sorted([*absent, *(each.partition for each in searched if each.silent)])
         start = _TO_END if order is SearchOrder.NEWEST else 0
-        facts = {
-            "positions": [
+        facts = SearchResult(
+            positions=[
                 *(each.position(order, taken[each.partition]) for each in searched),
-                *(positions.get(each, {"partition": each, "offset": start}) for each in absent),
+                *(positions.get(each, SearchPosition(each, start)) for each in absent),
             ],
-            "ends": [{"partition": each.partition, "offset": each.end} for each in searched],
-            "scanned": len(records) if matcher.takes_all else scanned,
-            "left": sum(max(each.high - each.low, 0) + len(each.matches) - taken[each.partition] for each in searched),
-            "finished": not unavailable
+            ends=[SearchPosition(each.partition, each.end) for each in searched],
+            scanned=len(records) if matcher.takes_all else scanned,
+            left=sum(max(each.high - each.low, 0) + len(each.matches) - taken[each.partition] for each in searched),
+            finished=not unavailable
             and not any(each.left or taken[each.partition] < len(each.matches) for each in searched),
-            "unavailable": unavailable,
-            "held_back": [each.partition for each in searched if each.is_held_back],
-        }
+            unavailable=unavailable,
+            held_back=[each.partition for each in searched if each.is_held_back],
+        )
         return await answer_with(reader, records, facts)
 
-    def _matcher(self, call: ApiCall, reader: RecordReader) -> RecordMatcher:
+    def _matcher(self, request: SearchRequest, reader: RecordReader) -> RecordMatcher:
         try:
-            wanted = RecordFilter.parse(call.body["filter"]) if call.body.get("filter") else None
+            wanted = RecordFilter.parse(request.filter) if request.filter else None
         except FilterError as problem:
             raise Problem(400, f"filter: {problem}") from None
-        return RecordMatcher(reader.codecs, call.body.get("contains", ""), wanted)
+        return RecordMatcher(reader.codecs, request.contains, wanted)
 
-    def _partitions(self, call: ApiCall, positions: dict[int, dict[str, int]]) -> dict[Partition, int]:
+    def _partitions(self, call: ApiCall, name: str, named: set[int]) -> dict[Partition, int]:
         """Returns the partitions to search with their leaders. Raises `Problem`."""
-        name = call.path["topic"]
         leaders = self._cluster.leaders(call.caller, name)
-        wanted = sorted(positions or set(call.body.get("partitions", range(min(len(leaders), MOST_PARTITIONS)))))
+        wanted = sorted(named or range(min(len(leaders), MOST_SEARCHED_PARTITIONS)))
         for each in wanted:
             if (name, each) not in leaders:
                 raise Problem(404, f"topic {name!r} has no partition {each}", "UNKNOWN_TOPIC_OR_PARTITION")
         return {(name, each): leaders[name, each] for each in wanted}
 
     async def _begin(
-        self, call: ApiCall, wanted: dict[Partition, int], order: SearchOrder, positions: dict[int, dict[str, int]]
+        self, call: ApiCall, wanted: dict[Partition, int], request: SearchRequest, positions: dict[int, SearchPosition]
     ) -> list[SearchedPartition]:
         """Returns the partitions whose leaders answer."""
-        since = call.body.get("since")
+        since = or_none(request.since)
         silent = await self._cluster.silent()
         wanted = {part: leader for part, leader in wanted.items() if leader not in silent}
         starts = await self._cluster.offsets(call.caller, wanted, EARLIEST)
@@ -452,13 +386,13 @@ class SearchRoutes(HttpRoutes):
                 if since is not None:
                     later = times.get(each, -1)
                     low = max(low, later if later >= 0 else end)
-                position = positions.get(each, {})
-                at = position.get("offset")
-                if order is SearchOrder.NEWEST:
+                position = positions.get(each)
+                at, reached = (position.offset, or_none(position.time)) if position else (None, None)
+                if request.order is SearchOrder.NEWEST:
                     high = high if at is None else min(high, at)
                 else:
                     low = low if at is None else max(low, at)
-                reached, end = position.get("time"), max(end, at or 0)
+                end = max(end, at or 0)
                 searched.append(SearchedPartition(each, min(low, high), high, end, reached))
                 searched[-1].is_held_back = written.get(each, 0) > ends[each]
         return searched

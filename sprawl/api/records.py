@@ -8,12 +8,27 @@ schema that encodes it: `{"schema": "7", "text": "..."}`.
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Annotated, Any, Final
 
-from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, route
+from msgspec import to_builtins
+
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, PathNumber, route
+from sprawl.api.decoded_records import shown_record
 from sprawl.api.problems import Problem, problem_of
-from sprawl.api.shapes import INT32, INT64, array, boolean, integer, nullable, obj, text
+from sprawl.api.shapes import INT32, INT64, array, integer, nullable, obj, text
+from sprawl.contract.fields import Spec, or_none
+from sprawl.contract.records import (
+    MOST_RECORDS,
+    JsonBySchema,
+    NewContent,
+    PlainJson,
+    PostedRecord,
+    PostedRecords,
+    RecordPage,
+    RecordPosition,
+)
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, redrive
 from sprawl.operations.offsets import EARLIEST, LATEST
@@ -25,16 +40,15 @@ from sprawl.reading.budget import size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import RecordReader
 from sprawl.schemas.errors import RegistryError, SchemaError
-from sprawl.schemas.exact_json import COMPACT, bytes_of_json, bytes_to_json, exact_number, write_json
+from sprawl.schemas.exact_json import COMPACT, bytes_of_json, exact_number, write_json
 from sprawl.schemas.framing import RecordPart
 from sprawl.schemas.topic_subjects import TopicPart
-from sprawl.security.access import Operation, topic
+from sprawl.security.access import Operation, Resource, ResourceType
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
 
-MOST_RECORDS: Final = 1000
 PAGE_BYTES: Final = 1024 * 1024
 """Decompressed bytes of the records in a response; the record that exceeds them begins the next response."""
 QUOTA_SECONDS: Final = 1.0
@@ -42,50 +56,6 @@ QUOTA_SECONDS: Final = 1.0
 _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
-_BASE64 = {**obj({"base64": text()}), "title": 'an object {"base64": ...}'}
-_JSON = {**obj({"json": {}}), "title": 'an object {"json": ...}'}
-_NULL = {"type": "null", "title": "null"}
-_TEXT = {"type": "string", "title": "a string"}
-BYTES = {"oneOf": [_TEXT, _BASE64, _NULL], "description": "UTF-8 as a string, other bytes in base64."}
-_BY_SCHEMA = {
-    **obj(
-        {"schema": text("Id, GUID or subject; a Protobuf message may follow `#`.", minLength=1), "text": text("JSON.")}
-    ),
-    "title": 'an object {"schema": ..., "text": ...}',
-}
-GIVEN = {
-    "oneOf": [_TEXT, _BASE64, _JSON, _BY_SCHEMA, _NULL],
-    "description": "UTF-8 as a string, bytes in base64, JSON, or JSON as text that a schema of the registry encodes.",
-}
-HEADER = obj({"name": text(), "value": BYTES})
-NEW_RECORD = obj(
-    {"value": GIVEN},
-    {
-        "key": GIVEN,
-        "headers": array(HEADER),
-        "partition": integer(
-            "Default: by the hash of the key, or any partition without a key.", minimum=0, maximum=INT32
-        ),
-        "timestamp": integer("Milliseconds since the epoch; default: now.", minimum=0, maximum=INT64),
-    },
-)
-PLACED = obj({"partition": integer(), "offset": integer()})
-RECORD = obj(
-    {
-        "offset": integer(),
-        "timestamp": integer("Milliseconds since the epoch; -1: none."),
-        "key": BYTES,
-        "value": BYTES,
-        "headers": array(HEADER),
-    }
-)
-READ = obj(
-    {
-        "records": array(RECORD),
-        "next_offset": integer("Offset for the next request."),
-        "end_offset": integer("End of the committed records."),
-    }
-)
 _LETTER = obj({"partition": integer(minimum=0, maximum=INT32), "offset": integer(minimum=0, maximum=INT64)})
 RETURNED = obj(
     {
@@ -96,46 +66,30 @@ RETURNED = obj(
     }
 )
 _LIMIT = Parameter("limit", integer(minimum=1, maximum=MOST_RECORDS), "Most records per response.", 100)
-_OFFSET = Parameter(
-    "offset",
-    {"type": "string", "pattern": "^(earliest|latest|[0-9]{1,19})$"},
-    "First offset: a number, `earliest` or `latest`.",
-    "earliest",
-)
-_WAIT = Parameter("wait_ms", integer(minimum=0, maximum=30_000), "Longest wait for the first record.", 0)
+_OFFSET: Final = Spec(pattern="^(earliest|latest|[0-9]{1,19})$")
 
 
 class RecordRoutes(HttpRoutes):
-    @route(
-        "POST",
-        "/v1/topics/{topic}/records",
-        array(PLACED),
-        body=obj(
-            {"records": array(NEW_RECORD, minItems=1, maxItems=MOST_RECORDS)},
-            {"validate_only": boolean("Only check the records, append none.")},
-        ),
-        problems=(404, 413, 422),
-    )
-    async def produce(self, call: ApiCall) -> list[dict[str, int]]:
+    @route("POST", "/v1/topics/{topic}/records", problems=(404, 413, 422))
+    async def produce(self, call: ApiCall, topic: str, body: PostedRecords) -> list[RecordPosition]:
         """Append records. Returns once all in-sync replicas have them."""
-        name = call.path["topic"]
-        leaders = self._cluster.leaders(call.caller, name)
-        await self._check_schemas(call)
-        records = call.body["records"]
+        leaders = self._cluster.leaders(call.caller, topic)
+        await self._check_schemas(call, topic, body.records)
         lines = await self._cluster.runtime.in_thread(
-            lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(records)]
+            lambda: [_line(record, f"the body.records[{at}]") for at, record in enumerate(body.records)]
         )
         for at, line in enumerate(lines):
             if line.contents:
-                lines[at] = await self._encoded(name, line, f"the body.records[{at}]")
-        if call.body.get("validate_only", False):
-            if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, topic(name), quiet=True):
-                message = f"{call.caller.principal} may not write to {name}"
+                lines[at] = await self._encoded(topic, line, f"the body.records[{at}]")
+        if body.validate_only:
+            resource = Resource(ResourceType.TOPIC, topic)
+            if not self._cluster.authorizer.authorize(call.caller, Operation.WRITE, resource, quiet=True):
+                message = f"{call.caller.principal} may not write to {topic}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
             return []
-        writer = Writer(self._cluster.of(call.caller), name, Codec.NONE, leaders, self._cluster.runtime.in_thread)
+        writer = Writer(self._cluster.of(call.caller), topic, Codec.NONE, leaders, self._cluster.runtime.in_thread)
         placed = {
-            place: {"partition": written.partition, "offset": offset}
+            place: RecordPosition(written.partition, offset)
             for written in await writer.write(lines)
             for offset, place in enumerate(written.places, written.offset)
         }
@@ -150,52 +104,49 @@ class RecordRoutes(HttpRoutes):
         except SchemaError as problem:
             raise Problem(422, f"{position}: {problem}") from None
 
-    async def _check_schemas(self, call: ApiCall) -> None:
+    async def _check_schemas(self, call: ApiCall, topic: str, records: Sequence[PostedRecord]) -> None:
         """Raises `Problem` if the caller may not see a schema that a record names."""
-        parts = ((part, record.get(part)) for record in call.body["records"] for part in RecordPart)
-        for part, schema in dict.fromkeys(
-            (part, content["schema"]) for part, content in parts if names_schema(content)
-        ):
+        parts = (part for record in records for part in _parts(record).items())
+        named = ((part, content.schema) for part, content in parts if isinstance(content, JsonBySchema))
+        for part, schema in dict.fromkeys(named):
             try:
-                is_admitted = await self._cluster.readers.admits(
-                    call.caller, schema, TopicPart(call.path["topic"], part)
-                )
+                is_admitted = await self._cluster.readers.admits(call.caller, schema, TopicPart(topic, part))
             except RegistryError as problem:
                 raise Problem(503, str(problem), Retry_After="1") from None
             if not is_admitted:
                 message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 
-    @route(
-        "GET",
-        "/v1/topics/{topic}/partitions/{partition}/records",
-        READ,
-        query=(_OFFSET, _LIMIT, _WAIT),
-        problems=(404, 413, 416, 429),
-    )
-    async def consume(self, call: ApiCall) -> EncodedAnswer[Any]:
+    @route("GET", "/v1/topics/{topic}/partitions/{partition}/records", problems=(404, 413, 416, 429))
+    async def consume(
+        self,
+        call: ApiCall,
+        topic: str,
+        partition: PathNumber,
+        offset: Annotated[str, "First offset: a number, `earliest` or `latest`.", _OFFSET] = "earliest",
+        limit: Annotated[int, "Most records per response.", Spec(1, MOST_RECORDS)] = 100,
+        wait_ms: Annotated[int, "Longest wait for the first record.", Spec(0, 30_000)] = 0,
+    ) -> EncodedAnswer[RecordPage]:
         """Read records from an offset, without a consumer group."""
-        topic, partition = call.path["topic"], call.path["partition"]
-        leaders, part, begin = self._cluster.leaders(call.caller, topic), (topic, partition), call.query["offset"]
+        leaders = self._cluster.leaders(call.caller, topic)
+        part = topic, partition
         if part not in leaders:
             raise Problem(404, f"topic {topic!r} has no partition {partition}", "UNKNOWN_TOPIC_OR_PARTITION")
-        if begin in _ENDS:
-            offsets = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[begin])
+        if offset in _ENDS:
+            offsets = await self._cluster.offsets(call.caller, {part: leaders[part]}, _ENDS[offset])
             if partition not in offsets:
                 raise Problem(503, f"{topic}-{partition}: the leader does not answer", Retry_After="1")
-            offset = offsets[partition]
+            first = offsets[partition]
         else:
-            offset = min(int(begin), INT64)
+            first = min(int(offset), INT64)
         readers = self._cluster.readers
-        wait_ms = call.query["wait_ms"]
         quota = readers.quota(call.caller, max(QUOTA_SECONDS, wait_ms / 1000))
         reader = readers.of(call.caller, topic, quota)
-        data = await read_partition(self._cluster.of(call.caller), reader, partition, leaders[part], offset, wait_ms)
-        records, following = await _page(reader, partition, reader.batches(data, offset), call.query["limit"])
+        data = await read_partition(self._cluster.of(call.caller), reader, partition, leaders[part], first, wait_ms)
+        records, following = await _page(reader, partition, reader.batches(data, first), limit)
         quota.charge_answer(sum(map(size_of, records)))
-        ends = {"next_offset": following, "end_offset": data.high_watermark}
         return await self._cluster.runtime.in_thread(
-            lambda: EncodedAnswer.of({"records": list(map(record_json, records)), **ends})
+            lambda: EncodedAnswer.of(RecordPage(list(map(shown_record, records)), following, data.high_watermark))
         )
 
     @route(
@@ -256,51 +207,39 @@ async def _page(reader: RecordReader, partition: int, batches: StoredBatches, li
     return records, records[-1].offset + 1 if records else batches.next_offset
 
 
-def _line(record: dict[str, Any], position: str) -> RecordLine:
-    """Parts that name a schema are still to be encoded. Raises `Problem`."""
-    contents = {
-        part: _content(record[part], f"{position}.{part}") for part in RecordPart if names_schema(record.get(part))
-    }
-    key, value = (None if part in contents else _bytes(record.get(part), f"{position}.{part}") for part in RecordPart)
-    headers = tuple(
-        (header["name"], _bytes(header["value"], f"{position}.headers")) for header in record.get("headers", ())
-    )
-    return RecordLine(key, value, headers, record.get("partition"), record.get("timestamp"), contents)
+def _parts(record: PostedRecord) -> dict[RecordPart, NewContent]:
+    return {RecordPart.KEY: record.key, RecordPart.VALUE: record.value}
 
 
-def names_schema(given: Any) -> bool:
-    return isinstance(given, dict) and "schema" in given
+def _line(record: PostedRecord, position: str) -> RecordLine:
+    """Converts a record to bytes, except for the parts that name a schema. Raises `Problem`."""
+    parts = _parts(record).items()
+    contents = {part: _content(new, f"{position}.{part}") for part, new in parts if isinstance(new, JsonBySchema)}
+    key, value = (_bytes(new, f"{position}.{part}") for part, new in parts)
+    headers = tuple((header.name, _bytes(header.value, f"{position}.headers")) for header in record.headers)
+    return RecordLine(key, value, headers, or_none(record.partition), or_none(record.timestamp), contents)
 
 
-def _content(fields: dict[str, str], position: str) -> Content:
+def _content(content: JsonBySchema, position: str) -> Content:
     try:
-        return Content(json.loads(fields["text"], parse_float=exact_number), fields["schema"])
+        return Content(json.loads(content.text, parse_float=exact_number), content.schema)
     except (ValueError, RecursionError) as problem:
         raise Problem(422, f"{position} is invalid JSON: {problem}") from None
 
 
-def record_json(record: Record) -> dict[str, Any]:
-    return {
-        "offset": record.offset,
-        "timestamp": record.timestamp,
-        "key": bytes_to_json(record.key),
-        "value": bytes_to_json(record.value),
-        "headers": [{"name": name, "value": bytes_to_json(value)} for name, value in record.headers],
-    }
-
-
-def _bytes(value: Any, position: str) -> bytes | None:
-    if value is None:
+def _bytes(content: NewContent, position: str) -> bytes | None:
+    if content is None or isinstance(content, JsonBySchema):
         return None
     try:
-        if isinstance(value, dict) and "json" in value:
-            plain = write_json(value["json"], COMPACT, allow_nan=False)
+        if isinstance(content, PlainJson):
+            plain = write_json(content.json, COMPACT, allow_nan=False)
             return plain.encode(errors="backslashreplace")  # half a surrogate pair can only be written as an escape
-        return bytes_of_json(value)
+        return bytes_of_json(to_builtins(content))
     except UnicodeEncodeError:
         reason = "contains half a surrogate pair, which is invalid text"
     except RecursionError:
         reason = "is nested too deeply"
     except ValueError as problem:
-        reason = "contains a number that JSON does not have: NaN or infinity" if "json" in value else f"is {problem}"
+        is_json = isinstance(content, PlainJson)
+        reason = "contains a number that JSON does not have: NaN or infinity" if is_json else f"is {problem}"
     raise Problem(400, f"{position} {reason}")

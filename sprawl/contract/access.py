@@ -120,3 +120,12 @@ class LoginMethods(Struct):
 class PasswordLogin(Struct):
     user: Annotated[str, Spec(1, 1000)]
     password: Annotated[str, Spec(1, 10_000)]
+
+
+class ProviderAnswer(Struct):
+    """The parameters with which an identity provider sends a browser back."""
+
+    code: str
+    state: str
+    error: str
+    iss: str

@@ -10,7 +10,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Final, TypeAlias, TypeVar
 
-from msgspec import UnsetType
+from msgspec import UNSET, UnsetType
 
 T = TypeVar("T")
 
@@ -38,3 +38,7 @@ class Spec:
 Omittable: TypeAlias = T | UnsetType
 """A field that JSON leaves out while its value is `msgspec.UNSET`."""
 OnlyPlan = Annotated[bool, "True: only return what would change."]
+
+
+def or_none(value: Omittable[T]) -> T | None:
+    return None if value is UNSET else value

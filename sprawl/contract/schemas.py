@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from enum import StrEnum
-from typing import Annotated
+from typing import Annotated, Final
 
 from msgspec import Struct
 
+from sprawl.contract.calls import NodeCall
 from sprawl.contract.fields import Spec
 
 
@@ -40,3 +41,20 @@ class TopicSchema(Struct):
     format: Annotated[str, Spec(choices=("AVRO", "JSON", "PROTOBUF"))]
     fields: Annotated[tuple[SchemaField, ...], "Fields of the first level; none if the schema is no record."]
     messages: Annotated[list[SchemaMessage], "Messages of a Protobuf schema. `fields` are of the first."]
+
+
+class RestRequest(Struct, frozen=True):
+    method: str
+    path: str
+    """Still percent-encoded."""
+    query: str = ""
+    body: str = ""
+
+
+class RestResponse(Struct):
+    status: int
+    body: str
+
+
+ASK_REGISTRY: Final = NodeCall[RestRequest, RestResponse]("schemas", seconds=30, lane="schemas")
+"""Asks the leader of `_schemas`. Comparing large schemas takes seconds."""

@@ -40,8 +40,6 @@ _ELECTION_SECONDS: Final = 10.0
 """Time after which a client learns that there is no controller. Clients wait longer, and elections are shorter."""
 _LENGTH_BYTES: Final = 4
 _CORRELATION_ID: Final = 0
-SCHEMAS: Final = "schemas"
-"""Asks the node that leads the registry's topic."""
 _RPC_TIMEOUT: Final = 30.0
 _RPC_SEARCH_TIMEOUT: Final = 10.0
 P = TypeVar("P")

@@ -2,24 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
-from sprawl.handlers.forwarder import SCHEMAS
+from sprawl.contract.schemas import ASK_REGISTRY
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.registry.service import OwnRegistry, RegistryService
 from sprawl.schemas.settings import RegistrySettings, registry_settings
-from sprawl.security.access import Requester
 
 if TYPE_CHECKING:
     from sprawl.schemas.compiled import CompiledSchemas
     from sprawl.schemas.registry import RegistryAddress
-
-_SECONDS: Final = 30.0
-"""Until the other node must have answered. Comparing large schemas takes seconds."""
 
 
 class RegistryFeature(NodeFeature):
@@ -27,20 +22,16 @@ class RegistryFeature(NodeFeature):
         self, node: NodeParts, metadata: MetadataFeature, tiers: TiersFeature, records: RecordsFeature
     ) -> None:
         self._node = node
-
-        def ask(leader: int, user: Requester, asked: Mapping[str, Any]) -> Awaitable[Mapping[str, Any]]:
-            return node.ask_node(leader, SCHEMAS, asked, _SECONDS, SCHEMAS, user)
-
         self.service = RegistryService(
             metadata.topic_dependencies,
             records.router,
             metadata.authorizer,
             node.runtime.in_thread,
-            ask,
+            metadata.calls,
             metadata.audit.done,
             None if tiers.service is None else tiers.service.back_up_schemas,
         )
-        metadata.internal_rpc.add(SCHEMAS, self.service.serve, any_node=True)
+        metadata.calls.serve(ASK_REGISTRY, self.service.serve)
 
     def record_schemas(self) -> CompiledSchemas:
         """Returns the schemas of the cluster, or of the registry that `sprawl.schema.registry.url` names."""

@@ -10,6 +10,7 @@ from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any
 
 from sprawl.any_node.shares import AnyNodeShares
+from sprawl.contract.queues import ACKNOWLEDGE_RECEIPTS
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.key_promises import KeyPromises
@@ -20,7 +21,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.share.dead_letter_queue import DeadLetterQueue
-from sprawl.share.receipt_handler import ACKNOWLEDGE_RECEIPTS, ReceiptHandler
+from sprawl.share.receipt_handler import ReceiptHandler
 from sprawl.share.settings import TOPIC, ShareSettings, ShareStateSettings
 from sprawl.share.share_partitions import SharePartitions
 from sprawl.share.state_client import ShareStateClient
@@ -66,8 +67,7 @@ class SharesFeature(NodeFeature):
             records.read_scheduler,
             node.runtime.in_thread,
         )
-        self.receipts = ReceiptHandler(self.partitions, metadata.authorizer)
-        metadata.internal_rpc.add(ACKNOWLEDGE_RECEIPTS, self.receipts.acknowledge, any_node=True)
+        metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, ReceiptHandler(self.partitions, metadata.authorizer).acknowledge)
         self._tasks: set[asyncio.Task[None]] = set()
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:

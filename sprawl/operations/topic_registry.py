@@ -8,6 +8,7 @@ import logging
 from contextlib import aclosing
 from typing import Final
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import DEFAULT, KINDS
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
@@ -15,7 +16,7 @@ from sprawl.operations.offsets import leaders_of
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_schemas import RecordSchemas
 from sprawl.quorum.image import SCHEMAS_TOPIC
-from sprawl.registry.rest import RegistryApi, RestRequest
+from sprawl.registry.rest import RegistryApi
 from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess
@@ -58,7 +59,7 @@ class NodesRegistry:
     async def get(self, target: str) -> HttpAnswer:
         """Raises `OSError`."""
         try:
-            answer = await self._cluster.http("GET", f"/v1/schema-registry{target}")
+            answer = await self._cluster.http("GET", f"/v1/schema-registry{target}", answer=object)
         except ClusterRefusedError as problem:
             status = {NOT_FOUND: 404, DENIED: 403}.get(problem.exit_code)
             if status is None:

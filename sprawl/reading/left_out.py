@@ -2,18 +2,10 @@
 
 from __future__ import annotations
 
-import enum
 from dataclasses import dataclass
 
+from sprawl.contract.records import LeftOutCause as LeftOutCause
 from sprawl_protocol.records import Record
-
-
-class LeftOutCause(enum.StrEnum):
-    TOO_LARGE = "too_large"
-    DAMAGED = "damaged"
-    """A producer has written a batch that no consumer can read. Brokers do not look into all batches."""
-    UNDECODED = "undecoded"
-    """A condition needs the fields of the record, which cannot be decoded now."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 from urllib.parse import unquote
 
+from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.events.event_log import SCHEMA_RULES_CHANGED, SCHEMAS_DELETED
 from sprawl.security.access import Requester
 
@@ -18,11 +19,10 @@ _SHOWN: Final = ("compatibility", "mode")
 """Fields whose values the event names. Others may have secrets."""
 
 
-def audit_change(note: NoteAct, requester: Requester, request: Mapping[str, Any], answer: Mapping[str, Any]) -> None:
-    """`request` and `answer` are those of `RegistryService.answer`."""
-    method = request["method"]
-    change = _CHANGE.fullmatch(re.sub("/+", "/", request["path"])) if method in ("PUT", "DELETE") else None
-    if change is None or answer["status"] != 200:
+def audit_change(note: NoteAct, requester: Requester, request: RestRequest, answer: RestResponse) -> None:
+    method = request.method
+    change = _CHANGE.fullmatch(re.sub("/+", "/", request.path)) if method in ("PUT", "DELETE") else None
+    if change is None or answer.status != 200:
         return
     kind, subject, version = change.groups()
     name = unquote(subject or "(all subjects)")
@@ -31,6 +31,6 @@ def audit_change(note: NoteAct, requester: Requester, request: Mapping[str, Any]
     elif method == "DELETE":
         note(requester, SCHEMA_RULES_CHANGED, [f"{name}: {kind} removed"])
     else:
-        fields = json.loads(answer["body"])
+        fields = json.loads(answer.body)
         words = [f"{field}={value}" if field in _SHOWN else field for field, value in fields.items()]
         note(requester, SCHEMA_RULES_CHANGED, [f"{name}: {', '.join(words)}"])

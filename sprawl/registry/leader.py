@@ -9,19 +9,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 from uuid import UUID
 
 from sprawl import __version__
+from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
 from sprawl.quorum.cluster_state import schema_id_floor
 from sprawl.quorum.image import ConfigKind
 from sprawl.quorum.mirrors import LINK
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.registry.rest import RegistryApi, RestAnswer, RestRequest, is_quick
+from sprawl.registry.rest import RegistryApi, RestAnswer, is_quick
 from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.registry.subject_access import SubjectAccess
@@ -128,24 +129,24 @@ class RegistryLeader:
         self._log = SchemaLog(log, self._topic_id, in_thread)
         self._changing = asyncio.Lock()
 
-    async def answer(self, requester: Requester, asked: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
         """Raises `ApiError`, NOT_LEADER_OR_FOLLOWER if another node leads, or may do so."""
         proof = self._keyed_log.proof(_ONLY) if self._topic.exists else None
-        answer = await self._answer(requester, asked)
+        answer = await self._answer(requester, request)
         if proof is not None:
             await proof.wait()
         return answer
 
-    async def _answer(self, requester: Requester, asked: Mapping[str, Any]) -> Mapping[str, Any]:
-        request, access = RestRequest(**asked), SubjectAccess(self._authorizer, requester)
+    async def _answer(self, requester: Requester, request: RestRequest) -> RestResponse:
+        access = SubjectAccess(self._authorizer, requester)
         if is_quick(request) and self._topic.exists and self._log.is_current:
             answer = self._decide(request, access)
             body = await self._in_thread(lambda: answer.body) if answer.is_long else answer.body
-            return {"status": answer.status, "body": body}
+            return RestResponse(answer.status, body)
         async with self._changing:
             return await self._change(request, access)
 
-    async def _change(self, request: RestRequest, access: SubjectAccess) -> Mapping[str, Any]:
+    async def _change(self, request: RestRequest, access: SubjectAccess) -> RestResponse:
         """Decides again if another registry has written in between."""
         for _ in range(_TRIES):
             if self._topic.exists:
@@ -153,7 +154,7 @@ class RegistryLeader:
             else:
                 self._log.forget()
             decide = partial(self._prepare, request, access)
-            prepared: tuple[Mapping[str, Any], list[KeyValue]] = await self._in_thread(decide)
+            prepared: tuple[RestResponse, list[KeyValue]] = await self._in_thread(decide)
             answer, pairs = prepared
             if not pairs:
                 return answer
@@ -161,7 +162,7 @@ class RegistryLeader:
                 why = (
                     f"The schemas follow another cluster through the link {link!r}: change them there, or promote them."
                 )
-                return {"status": 422, "body": RestAnswer(422, {"error_code": 42205, "message": why}).body}
+                return RestResponse(422, RestAnswer(422, {"error_code": 42205, "message": why}).body)
             if not self._topic.exists:
                 await self._make_topic()
             elif await self._log.write(pairs):
@@ -170,11 +171,11 @@ class RegistryLeader:
                 await sleep(_PAUSE)
         raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "others write to _schemas all the time: let one registry write")
 
-    def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[Mapping[str, Any], list[KeyValue]]:
+    def _prepare(self, request: RestRequest, access: SubjectAccess) -> tuple[RestResponse, list[KeyValue]]:
         """Returns the answer and the records to write. All work on large schemas happens here, in a thread."""
         answer, state = self._decide(request, access), self._log.state
         pairs = [pair for record in answer.records for pair in state.to_store(record)]
-        return {"status": answer.status, "body": answer.body}, pairs
+        return RestResponse(answer.status, answer.body), pairs
 
     def _decide(self, request: RestRequest, access: SubjectAccess) -> RestAnswer:
         self._log.state.id_floor = schema_id_floor(self._quorum.image)

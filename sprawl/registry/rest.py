@@ -13,6 +13,7 @@ from typing import Any, Final
 from urllib.parse import parse_qs, unquote
 from uuid import UUID
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.registry import refusals
 from sprawl.registry.changes import LATEST, GivenSchema, RegistryChange, RegistryChanges
 from sprawl.registry.formats import FORMATS
@@ -36,15 +37,6 @@ _ANY: Final = "-"
 """Stands for all namespaces or names of resources."""
 _PARSING: Final = frozenset(("format", "findTags"))
 """Parameters for which the schema must be parsed."""
-
-
-@dataclass(frozen=True, slots=True)
-class RestRequest:
-    method: str
-    path: str
-    """Still percent-encoded."""
-    query: str = ""
-    body: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,10 +8,11 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from sprawl.contract.schemas import ASK_REGISTRY, RestRequest, RestResponse
 from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.quorum.image import SCHEMAS_TOPIC
@@ -24,6 +25,7 @@ from sprawl.wire.client import ClientError, ConnectionLostError, NotConnectedErr
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
+    from sprawl.calls.node_calls import NodeCalls
     from sprawl.registry.leader import RegistryLeader
     from sprawl.runtime.http_get import HttpAnswer
 
@@ -40,8 +42,6 @@ _MOVED: Final = (
 """Refusals because another node leads. A change that was in doubt is decided again there."""
 _LOOKS: Final = 0.5
 """Seconds between two looks whether the asked node still leads."""
-AskRegistry = Callable[[int, Requester, Mapping[str, Any]], Awaitable[Mapping[str, Any]]]
-"""Calls `serve` on another node. Raises `ApiError`, `ClientError`."""
 
 
 class RegistryService:
@@ -51,7 +51,7 @@ class RegistryService:
         router: Router,
         authorizer: Authorizer,
         in_thread: InThread,
-        ask_node: AskRegistry,
+        calls: NodeCalls,
         note_act: NoteAct,
         back_up: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
@@ -64,7 +64,7 @@ class RegistryService:
         self._clock = dependencies.clock
         self._authorizer = authorizer
         self._in_thread = in_thread
-        self._ask_node = ask_node
+        self._calls = calls
         self._leader: RegistryLeader | None = None
 
     @property
@@ -72,8 +72,8 @@ class RegistryService:
         """True once a schema was registered."""
         return self._topic.exists
 
-    async def answer(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
-        """`request` has `method`, `path`, `query` and `body`, the answer `status` and `body`.
+    async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
+        """Answers a request here, or passes it on.
 
         Raises `ApiError`, `ClientError` if the leader of `_schemas` cannot be asked.
         """
@@ -99,7 +99,7 @@ class RegistryService:
                 raise problem
             await sleep(_PAUSE)
 
-    async def serve(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def serve(self, requester: Requester, request: RestRequest) -> RestResponse:
         """Answers on the node that leads `_schemas`, or on any node while the topic does not exist. Raises
         `ApiError`."""
         if self._leader is None:
@@ -111,13 +111,13 @@ class RegistryService:
             )
         answer = await self._leader.answer(requester, request)
         audit_change(self._note_act, requester, request, answer)
-        if self._back_up is not None and request["method"] == "POST":
+        if self._back_up is not None and request.method == "POST":
             await self._back_up()  # before the client writes records with the id, which a restore may have
         return answer
 
-    async def _ask_leader(self, leader: int, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _ask_leader(self, leader: int, requester: Requester, request: RestRequest) -> RestResponse:
         """Does not wait for a node that has lost its leadership: it may be gone."""
-        asking = asyncio.ensure_future(self._ask_node(leader, requester, request))
+        asking = asyncio.ensure_future(self._calls.ask_node(leader, ASK_REGISTRY, request, requester))
         try:
             while not (await asyncio.wait({asking}, timeout=_LOOKS))[0]:
                 if self._leading_node() != leader:
@@ -132,10 +132,10 @@ class RegistryService:
         return None if topic is None else topic.partitions[0].leader
 
 
-def _may_repeat(request: Mapping[str, Any], problem: ClientError) -> bool:
+def _may_repeat(request: RestRequest, problem: ClientError) -> bool:
     """Returns True if a leader that has died may be asked again. Only deletions answer differently the second time."""
     if isinstance(problem, ConnectionLostError):
-        return request["method"] != "DELETE" and not isinstance(problem, TimedOutError)
+        return request.method != "DELETE" and not isinstance(problem, TimedOutError)
     return isinstance(problem, NotConnectedError)
 
 
@@ -164,7 +164,7 @@ class OwnRegistry:
 
     async def admits(self, user: Requester, target: str) -> bool:
         """Returns False if the user may see no subject that has the schema. Raises `ApiError`, `ClientError`."""
-        return bool((await self._ask(user, target))["status"] != _FORBIDDEN)
+        return (await self._ask(user, target)).status != _FORBIDDEN
 
     async def get(self, target: str) -> HttpAnswer:
         """Raises `OSError`."""
@@ -174,8 +174,8 @@ class OwnRegistry:
             answer = await self._ask(self._node, target)
         except (ApiError, ClientError) as problem:
             raise OSError(str(problem)) from None
-        return HttpAnswer(answer["status"], answer["body"].encode())
+        return HttpAnswer(answer.status, answer.body.encode())
 
-    async def _ask(self, user: Requester, target: str) -> Mapping[str, Any]:
+    async def _ask(self, user: Requester, target: str) -> RestResponse:
         path, _, query = target.partition("?")
-        return await self._registry.answer(user, {"method": "GET", "path": path, "query": query})
+        return await self._registry.answer(user, RestRequest("GET", path, query))

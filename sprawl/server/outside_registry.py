@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 from urllib.parse import unquote
 
+from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.registry.audited_changes import NoteAct, audit_change
 from sprawl.registry.refusals import RegistryRefusal, no_schema
 from sprawl.registry.subject_access import SubjectAccess
@@ -53,9 +53,9 @@ class OutsideRegistry:
         self._addresses = [RegistryUrl(url, settings, runtime) for url in settings.urls]
         self._authorizer = authorizer
 
-    async def answer(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
         """Like `RegistryService.answer`."""
-        method, path, query = request["method"], request["path"], request["query"]
+        method, path, query = request.method, request.path, request.query
         access = SubjectAccess(self._authorizer, requester)
         try:
             if method == "GET" and _BY_ID.fullmatch(path):
@@ -64,18 +64,18 @@ class OutsideRegistry:
                     access.require(Operation.DESCRIBE, next(iter(subjects), ""))
             elif method == "GET" and (associations := _ASSOCIATIONS.fullmatch(path)):
                 access.require(Operation.DESCRIBE, f"{unquote(associations[1])}-value")
-                return {"status": 200, "body": await self._associations(f"{path}?{query}")}
+                return RestResponse(200, await self._associations(f"{path}?{query}"))
             else:
                 _require(access, method, path)
-                if method == "PUT" and _sets_alias(request.get("body", "")):
+                if method == "PUT" and _sets_alias(request.body):
                     raise RegistryRefusal(403, "an alias may show schemas of others: set it in the registry itself")
-            status, found = await self._ask(method, f"{path}?{query}" if query else path, request.get("body", ""))
+            status, found = await self._ask(method, f"{path}?{query}" if query else path, request.body)
         except RegistryRefusal as refusal:
             error = {"error_code": refusal.code, "message": refusal.message}
-            return {"status": refusal.status, "body": json.dumps(error)}
+            return RestResponse(refusal.status, json.dumps(error))
         if path in _LISTS and status == 200:
             found = [each for each in found if access.allows(Operation.DESCRIBE, _subject_of(each))]
-        answer = {"status": status, "body": json.dumps(found)}
+        answer = RestResponse(status, json.dumps(found))
         audit_change(self._note_act, requester, request, answer)
         return answer
 

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, Final, Protocol
+from typing import Final, Protocol
 
 from sprawl.api.problems import Problem
+from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.registry.service import RegistryCaller
 from sprawl.reporting.http import HttpPage, HttpRequest
 from sprawl.security.access import Principal, Requester
@@ -23,7 +24,7 @@ _SERVER_PATHS: Final = ("/v1/metadata/id", "/v1/metadata/version", "/v1/metadata
 
 
 class AnyRegistry(Protocol):
-    async def answer(self, requester: Requester, request: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def answer(self, requester: Requester, request: RestRequest) -> RestResponse:
         """As `RegistryService.answer`."""
 
 
@@ -72,13 +73,13 @@ class RegistryHttp:
         if registry is None:
             raise Problem(503, "this node is still starting", Retry_After="1")
         caller = RegistryCaller(await self._identify(request), request.client_host, "http")
-        asked = {"method": request.method, "path": request.path.removeprefix(self._prefix), "query": request.query}
+        path = request.path.removeprefix(self._prefix)
         try:
-            asked["body"] = request.body.decode("utf-8-sig")
+            body = request.body.decode("utf-8-sig")
         except UnicodeDecodeError:
             raise Problem(400, "the body is not UTF-8") from None
-        answer = await registry.answer(caller, asked)
-        return _page(answer["status"], answer["body"], request.headers)
+        answer = await registry.answer(caller, RestRequest(request.method, path, request.query, body))
+        return _page(answer.status, answer.body, request.headers)
 
 
 def _page(status: int, body: str, asked: Mapping[str, str]) -> HttpPage:

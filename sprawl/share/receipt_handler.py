@@ -7,12 +7,9 @@ worker process the others again.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
-from typing import Any, Final
-from uuid import UUID
+from collections.abc import Sequence
 
-import msgspec
-
+from sprawl.contract.queues import ReceiptsQuery, ReceivedRecords, RecordRefusal
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, Requester, check_access, group, topic
 from sprawl.share.led_share_partition import LedSharePartition
@@ -22,38 +19,17 @@ from sprawl.share.record_states import Acknowledgement, AcknowledgeType
 from sprawl.share.share_partitions import SharePartitions
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-ACKNOWLEDGE_RECEIPTS: Final = "acknowledge-receipts"
-
-
-class ReceivedRecords(msgspec.Struct):
-    """Records of one partition that one member has."""
-
-    topic_id: UUID
-    partition: int
-    member_id: str
-    types: list[tuple[int, AcknowledgeType]]
-    """Offsets in their order, each with its acknowledgement."""
-
-
-class RecordRefusal(msgspec.Struct):
-    offset: int
-    code: int
-    message: str
-
 
 class ReceiptHandler:
     def __init__(self, shares: SharePartitions, authorizer: Authorizer) -> None:
         self._shares = shares
         self._authorizer = authorizer
 
-    async def acknowledge(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
+    async def acknowledge(self, requester: Requester, query: ReceiptsQuery) -> list[list[RecordRefusal]]:
         """Returns the refusals for each of the `parts`, once the other records are stored. Raises `ApiError`."""
-        group_id = str(fields["group"])
         self._shares.check_served()
-        check_access(self._authorizer, requester, Operation.READ, group(group_id))
-        parts = msgspec.convert(fields["parts"], list[ReceivedRecords])
-        refusals = await asyncio.gather(*(self._refusals(requester, group_id, part) for part in parts))
-        return msgspec.to_builtins(refusals)
+        check_access(self._authorizer, requester, Operation.READ, group(query.group))
+        return await asyncio.gather(*(self._refusals(requester, query.group, part) for part in query.parts))
 
     async def _refusals(self, requester: Requester, group_id: str, part: ReceivedRecords) -> list[RecordRefusal]:
         try:
@@ -67,7 +43,7 @@ class ReceiptHandler:
 
 
 async def _acknowledge(
-    share: LedSharePartition, member_id: str, types: Sequence[tuple[int, AcknowledgeType]]
+    share: LedSharePartition, member_id: str, types: Sequence[tuple[int, int]]
 ) -> list[RecordRefusal]:
     """Acknowledges all records together. If the member lacks the lock on some, it tries each record alone."""
     try:
@@ -83,9 +59,9 @@ async def _acknowledge(
     return []
 
 
-def _runs(types: Sequence[tuple[int, AcknowledgeType]]) -> list[Acknowledgement]:
+def _runs(types: Sequence[tuple[int, int]]) -> list[Acknowledgement]:
     runs: list[Acknowledgement] = []
     for offset, kind in types:
-        continues = runs and runs[-1].end == offset and runs[-1].type is kind
-        runs.append(Acknowledgement(runs.pop().first if continues else offset, offset + 1, kind))
+        continues = runs and runs[-1].end == offset and runs[-1].type == kind
+        runs.append(Acknowledgement(runs.pop().first if continues else offset, offset + 1, AcknowledgeType(kind)))
     return runs

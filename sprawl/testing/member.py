@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import quote
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.groups.consumer_lag import NextRead
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
@@ -480,25 +481,25 @@ async def _lag(control: Control, read: NextRead, end: int, start: int) -> int:
 async def delete_subjects(services: Services) -> None:
     """Deletes all subjects of the registry. Raises `ClusterError`."""
 
-    async def ask(method: str, path: str, query: str = "") -> Mapping[str, Any]:
-        request = {"method": method, "path": path, "query": query, "body": ""}
+    async def ask(method: str, path: str, query: str = "") -> RestResponse:
+        request = RestRequest(method, path, query=query)
         try:
             return await services.registry.service.answer(RegistryCaller(ANONYMOUS), request)
         except (ApiError, ClientError) as problem:
             raise NotReadyError(f"the schema registry does not answer: {problem}") from problem
 
     listed = await ask("GET", "/subjects", "deleted=true")
-    if listed["status"] != HTTPStatus.OK:
-        raise ClusterError(f"the schema registry does not list its subjects: {listed['body']}")
-    subjects: list[str] = json.loads(listed["body"])
+    if listed.status != HTTPStatus.OK:
+        raise ClusterError(f"the schema registry does not list its subjects: {listed.body}")
+    subjects: list[str] = json.loads(listed.body)
     while subjects:  # a subject that others refer to goes in a later round
         refusals: dict[str, str] = {}
         for subject in subjects:
             path = f"/subjects/{quote(subject, safe='')}"
             await ask("DELETE", path)  # fails if the test has done this first step itself
             answer = await ask("DELETE", path, "permanent=true")
-            if answer["status"] != HTTPStatus.OK:
-                refusals[subject] = answer["body"]
+            if answer.status != HTTPStatus.OK:
+                refusals[subject] = answer.body
         if len(refusals) == len(subjects):
             raise ClusterError(f"the schema registry refuses to delete subjects: {refusals}")
         subjects = list(refusals)

@@ -11,7 +11,8 @@ from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.api.sql import topic_json
+from sprawl.api.sql import sql_topic
+from sprawl.contract.sql import SqlColumn, SqlResult
 from sprawl.operations.errors import NOT_FOUND, PARTIAL
 from sprawl.operations.key_search import usual_partitions
 from sprawl.sql.topic_report import QueriedTopic
@@ -107,14 +108,8 @@ def test_a_key_without_one_of_its_partitions_ends_with_8(routing: str) -> None:
 
 def test_a_query_without_a_partition_warns_first_and_ends_with_8(monkeypatch: pytest.MonkeyPatch) -> None:
     report = QueriedTopic("orders", records=2, missing_partitions=[1])
-    answer = {
-        "columns": [{"name": "n"}],
-        "rows": [[2]],
-        "more_rows": False,
-        "topics": [topic_json(report)],
-        "notes": [report.note()],
-    }
-    monkeypatch.setattr("sprawl.admin.commands.sql.ask", lambda *_: answer)
+    answer = SqlResult([SqlColumn("n", "BIGINT")], False, [sql_topic(report)], [report.note()], 1, [[2]])
+    monkeypatch.setattr("sprawl.admin.commands.sql.ask", lambda *_, **__: answer)
     done = CliRunner().invoke(cli.app, ["sql", "FROM orders", "--http", "127.0.0.1:23999", "-o", "csv"])
     warning = "Warning: orders: only 2 records; partitions 1 are missing, because their leaders do not answer."
     assert (done.exit_code, done.output) == (PARTIAL, f"{warning}\nn\n2\n")

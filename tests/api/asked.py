@@ -19,6 +19,7 @@ from sprawl.api.declarations import Caller, HttpOperation
 from sprawl.api.document import document
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
+from sprawl.contract.schemas import RestRequest
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import Principal
 from sprawl.server.http_operations import operations_of
@@ -68,10 +69,10 @@ class Asked:
         """Returns the id of the schema."""
         admin = Caller(Principal("User", "admin"), "127.0.0.1")
         body = json.dumps({"schema": json.dumps(schema), "references": references})
-        request = {"method": "POST", "path": f"/subjects/{subject}/versions", "body": body}
+        request = RestRequest("POST", f"/subjects/{subject}/versions", body=body)
         answer = await self.world.built[0].registry.service.answer(admin, request)
-        assert answer["status"] == 200, answer
-        return int(json.loads(answer["body"])["id"])
+        assert answer.status == 200, answer
+        return int(json.loads(answer.body)["id"])
 
     @cached_property
     def _document(self) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from typing import Any
 
 from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import Caller
+from sprawl.contract.schemas import RestRequest
 from sprawl.operations.acl_reasons import explain
 from sprawl.security.access import ANONYMOUS, Operation, Principal, topic
 from sprawl.security.acl import AccessQuestion
@@ -78,7 +79,7 @@ async def test_changes_of_schema_rules_are_events(tmp_path: Path) -> None:
             ("DELETE", "/config/orders-value", None),
             ("DELETE", "/subjects/orders-value/versions/1", None),
         ):
-            request = {"method": method, "path": path, "body": json.dumps(body) if body else ""}
+            request = RestRequest(method, path, body=json.dumps(body) if body else "")
             await services.registry.service.answer(ADMIN, request)
         while services.metadata.events.due:
             await asyncio.sleep(0.01)

@@ -8,10 +8,13 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec import UNSET
 
 from sprawl.api.declarations import Caller
 from sprawl.api.decoded_records import DecodedTexts, settings_of
 from sprawl.config.definitions import ConfigError
+from sprawl.contract.records import DecodedPart, DecodedParts
+from sprawl.contract.schemas import RestRequest
 from sprawl.operations.record_schemas import RecordSchemas
 from sprawl.reading.record_matching import RecordMatcher
 from sprawl.runtime import Runtime
@@ -33,9 +36,9 @@ def test_values_are_decoded_with_all_digits() -> None:
         framed, unknown = b"\0\0\0\0\x07\xfe\xff\xff\xff\xff\xff\xff\xff\xff\x01", b"\0\0\0\0\x09x"
         records = [Record(0, 1, b"plain", framed), Record(1, 1, None, unknown), Record(2, 1, None, None)]
         decoded, problem, nothing = await DecodedTexts().of(schemas_of(runtime).reader("towns"), records)
-        assert decoded == {"value": {"json": '{"people": 9223372036854775807}', "schema": "7"}}
-        assert "schema 9" in problem["value"]["problem"]
-        assert nothing == {}
+        assert decoded == DecodedParts(value=DecodedPart('{"people": 9223372036854775807}', "7"))
+        assert "schema 9" in problem.value.problem
+        assert nothing is UNSET
         for wrong in ("nowhere", ","):
             with pytest.raises(ConfigError, match=r"sprawl\.schema\.registry\.url"):
                 settings_of(wrong)
@@ -55,7 +58,7 @@ def test_a_silent_registry_delays_one_answer_only() -> None:
         waited = clock.monotonic() - began
         (again,) = await DecodedTexts().of(schemas.reader("towns"), records)
         assert clock.monotonic() - began == waited
-        assert "schema registry" in again["value"]["problem"]
+        assert "schema registry" in again.value.problem
 
     play(registry, story)
 
@@ -65,8 +68,8 @@ async def test_values_are_encoded_by_the_schema_that_they_name(tmp_path: Path) -
         await api.world.create("orders", partitions=1)
         registry, user = api.world.built[0].registry.service, Caller(Principal("User", "admin"), "127.0.0.1")
         schema = json.dumps({"schema": json.dumps(TOWN)})
-        request = {"method": "POST", "path": "/subjects/orders-value/versions", "body": schema}
-        assert (await registry.answer(user, request))["status"] == 200
+        request = RestRequest("POST", "/subjects/orders-value/versions", body=schema)
+        assert (await registry.answer(user, request)).status == 200
         for name, text, told in (
             ("1", '{"people": 9223372036854775807}', ""),
             ("1", '{"people": "many"}', r"body.records\[0\]: the value does not fit schema 1: .*people"),

@@ -17,6 +17,7 @@ from sprawl.api.openid_login import OpenIdLogin
 from sprawl.api.problems import Problem
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
+from sprawl.contract.access import ProviderAnswer
 from sprawl.quorum.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
@@ -72,12 +73,12 @@ async def test_a_person_has_the_principal_of_a_client_with_such_a_token() -> Non
         address, headers = await begun(login)
         assert f"redirect_uri={quote(CALLBACK, safe='')}" in address
         back = issuer.log_in(address)
-        answer = await login.end(headers, back, "127.0.0.1")
+        answer = await login.end(headers, ProviderAnswer(**back), "127.0.0.1")
         session = next(value for name, value in answer if name == "Set-Cookie")
         assert dict(answer)["Location"] == "/console/"
         request = HttpRequest("GET", "/v1/x", headers={"cookie": session.partition(";")[0]})
         assert await logins.identify(request) == Principal("User", "ann")
-        again = dict(await login.end(headers, back, "127.0.0.1"))
+        again = dict(await login.end(headers, ProviderAnswer(**back), "127.0.0.1"))
         assert again["Location"] == "/console/#/login/refused", "a code is good for one login"
 
 
@@ -96,7 +97,7 @@ async def test_tokens_for_others_open_no_session(claims: dict[str, Any]) -> None
     async with served() as (issuer, login, _):
         issuer.claims = claims
         address, headers = await begun(login)
-        answer = await login.end(headers, issuer.log_in(address), "127.0.0.1")
+        answer = await login.end(headers, ProviderAnswer(**issuer.log_in(address)), "127.0.0.1")
         assert dict(answer)["Location"] == "/console/#/login/refused"
         assert all("Max-Age=0" in value for name, value in answer if name == "Set-Cookie")
 
@@ -107,9 +108,15 @@ async def test_a_login_ends_in_the_browser_that_began_it() -> None:
         _, others = await begun(login)
         back = issuer.log_in(address)
         for wrong in ({"host": headers["host"]}, others):
-            assert dict(await login.end(wrong, back, "127.0.0.1"))["Location"] == "/console/#/login/expired"
+            assert (
+                dict(await login.end(wrong, ProviderAnswer(**back), "127.0.0.1"))["Location"]
+                == "/console/#/login/expired"
+            )
         elsewhere = {**back, "iss": "http://other"}
-        assert dict(await login.end(headers, elsewhere, "127.0.0.1"))["Location"] == "/console/#/login/refused"
+        assert (
+            dict(await login.end(headers, ProviderAnswer(**elsewhere), "127.0.0.1"))["Location"]
+            == "/console/#/login/refused"
+        )
         assert dict(await login.begin(headers, "192.0.2.7"))["Location"] == "/console/#/login/insecure"
 
 
@@ -135,7 +142,7 @@ def test_wrong_settings_are_named(given: dict[str, str]) -> None:
 async def logged_in(issuer: Issuer, login: OpenIdLogin) -> HttpRequest | str:
     """Returns a request with the new session, or the reason for which the console shows a refusal."""
     address, headers = await begun(login)
-    answer = await login.end(headers, issuer.log_in(address), "127.0.0.1")
+    answer = await login.end(headers, ProviderAnswer(**issuer.log_in(address)), "127.0.0.1")
     if refusal := dict(answer)["Location"].partition("#/login/")[2]:
         return refusal
     cookie = next(value for name, value in answer if name == "Set-Cookie")

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
+from sprawl.contract.queues import ReceiptsCall
 from sprawl.share.receipts import Receipt, ReceiptSigner
-from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 from tests.api.asked import RESTRICTED, Asked, asked
 
@@ -213,14 +213,11 @@ async def test_locks_outlast_the_member_and_a_reset_needs_its_end(
 
 
 async def test_a_leader_of_an_older_version_locks_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def unknown(*_: object) -> None:
-        raise ApiError(ErrorCode.INVALID_REQUEST, "The other node does not support this request: upgrade it.")
-
     monkeypatch.setattr("sprawl.api.queues._STARTING_SECONDS", 0)
     async with queue(tmp_path) as api:
         await produce(api, "a")
         shares = api.world.built[0].shares
-        monkeypatch.setattr(shares.receipts, "acknowledge", unknown)
+        monkeypatch.setattr("sprawl.api.queue_leaders.ACKNOWLEDGE_RECEIPTS", ReceiptsCall("unknown-to-the-leader"))
         _, answer = await api.ask("POST", RECEIVE, {"topics": ["orders"]})
         assert (answer["records"], "upgrade it" in answer["unavailable"][0]["problem"]) == ([], True)
         assert shares.partitions.locked_records() == 0

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec import to_builtins
 
 from sprawl.api.asking import ClusterClient
 from sprawl.api.record_search import SearchedPartition, SearchOrder, behind, slice_of, take
@@ -36,9 +37,9 @@ def test_newest_records_of_all_partitions_come_first() -> None:
     taken, full = take([some, others], SearchOrder.NEWEST, 3)
     assert full
     assert [(partition, record.timestamp) for partition, record in taken] == [(0, 6), (0, 5), (1, 4)]
-    assert some.position(SearchOrder.NEWEST, 2) == {"partition": 0, "offset": 1, "time": 1}
-    assert others.position(SearchOrder.NEWEST, 1) == {"partition": 1, "offset": 1, "time": 2}
-    assert others.position(SearchOrder.NEWEST, 2) == {"partition": 1, "offset": 0}
+    assert to_builtins(some.position(SearchOrder.NEWEST, 2)) == {"partition": 0, "offset": 1, "time": 1}
+    assert to_builtins(others.position(SearchOrder.NEWEST, 1)) == {"partition": 1, "offset": 1, "time": 2}
+    assert to_builtins(others.position(SearchOrder.NEWEST, 2)) == {"partition": 1, "offset": 0}
 
 
 def test_a_match_waits_for_partitions_that_may_have_earlier_ones() -> None:

@@ -335,8 +335,8 @@ def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
         await it.acknowledged(len(it.seen.acknowledged) + 50)
         await it.stop_producing()
         partition = await restore_from_bucket(it)
-        assert partition["missing"] == []
-        assert partition["next_offset"] > max(it.seen.acknowledged.values())
+        assert partition.missing == []
+        assert partition.next_offset > max(it.seen.acknowledged.values())
         await it.read_back()
         it.produce()
         await it.acknowledged(len(it.seen.acknowledged) + 5)
@@ -360,8 +360,8 @@ def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last
             await it.acknowledged(len(it.seen.acknowledged) + 20)
         await it.stop_producing()
         partition = await restore_from_bucket(it)
-        assert partition["missing"] == []
-        assert partition["next_offset"] > max(it.seen.acknowledged.values())
+        assert partition.missing == []
+        assert partition.next_offset > max(it.seen.acknowledged.values())
         await it.read_back()
 
     settings = {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "120000"}
@@ -379,7 +379,7 @@ async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> 
     request = RestoreRequest(DIRECTORY, 1, (), "", accept_loss=accept_loss, execute=True)
     found = await member.machine.run(restore(store, runtime, request))
     member.start()
-    (partition,) = found["partitions"]
+    (partition,) = found.partitions
     return dict(partition)
 
 
@@ -422,7 +422,7 @@ def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss
         with pytest.raises(ClusterRefusedError, match=f"orders-0, offsets {gone.base_offset} to {gone.end_offset - 1}"):
             await restore_from_bucket(it)
         partition = await restore_from_bucket(it, accept_loss=True)
-        assert len(partition["missing"]) == 1
+        assert len(partition.missing) == 1
         until = max(it.seen.acknowledged.values()) + 1
         there = {offset for offset, _ in (await it.read_from(0, until))[0]}
         assert set(range(until)) - there == set(range(gone.base_offset, gone.end_offset))
@@ -463,7 +463,7 @@ def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_abo
         await writer.write(0, b"open, too")
         await asyncio.sleep(3)  # for a backup
         assert await holes(it) == []
-        (named,) = (await restore_from_bucket(it))["missing"]
+        (named,) = (await restore_from_bucket(it)).missing
         assert named.startswith(f"{first} to {first + 1}: the transaction of producer {writer.producer_id} is aborted")
         successor = TransactionWriter(runtime, names, "mover", version=2)
         await successor.start()

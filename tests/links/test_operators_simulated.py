@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.links.producer_ids import RANGE
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
@@ -295,11 +296,11 @@ def test_a_link_copies_the_acls_that_it_is_asked_for_and_removes_only_these() ->
 
 def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_their_promotion() -> None:
     async def register(cluster: SimulatedCluster, kind: str) -> dict[str, Any]:
-        request = {"method": "POST", "path": f"/subjects/{kind}/versions", "body": json.dumps({"schema": f'"{kind}"'})}
+        request = RestRequest("POST", f"/subjects/{kind}/versions", body=json.dumps({"schema": f'"{kind}"'}))
         anybody: Any = SimpleNamespace(principal=ANONYMOUS, client_host="")
         member = cluster.up[0]
         answer = await member.machine.run(member.node.services.registry.service.answer(anybody, request))
-        return dict(json.loads(answer["body"]))
+        return dict(json.loads(answer.body))
 
     async def story(pair: Pair) -> None:
         known = [await register(pair.source, kind) for kind in ("string", "long")]

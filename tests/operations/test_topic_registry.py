@@ -20,7 +20,7 @@ class ClusterWithAnotherRegistry:
         assert message.resources[0].configuration_keys == ["sprawl.schema.registry.url"]
         return SimpleNamespace(results=[SimpleNamespace(configs=[SimpleNamespace(config_source=4)])])
 
-    async def http(self, method: str, path: str) -> Any:
+    async def http(self, method: str, path: str, *, answer: type) -> Any:
         if not path.startswith("/v1/schema-registry/schemas/ids/7"):
             raise ClusterRefusedError("not found", NOT_FOUND)
         return {"schema": '"string"'}

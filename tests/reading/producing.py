@@ -9,6 +9,7 @@ from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.api.declarations import Caller
+from sprawl.contract.schemas import RestRequest
 from sprawl.security.access import Principal
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
@@ -31,9 +32,9 @@ async def register(api, subject, schema, kind="AVRO"):
     admin = Caller(Principal("User", "admin"), "127.0.0.1")
     registry = api.world.built[0].registry.service
     body = json.dumps({"schema": text, "schemaType": kind})
-    await registry.answer(admin, {"method": "POST", "path": f"/subjects/{subject}/versions", "body": body})
-    answer = await registry.answer(admin, {"method": "GET", "path": f"/subjects/{subject}/versions/latest", "body": ""})
-    newest = json.loads(answer["body"])
+    await registry.answer(admin, RestRequest("POST", f"/subjects/{subject}/versions", body=body))
+    answer = await registry.answer(admin, RestRequest("GET", f"/subjects/{subject}/versions/latest"))
+    newest = json.loads(answer.body)
     return newest["id"], bytes.fromhex(newest["guid"].replace("-", ""))
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
-from sprawl.registry.rest import RegistryApi, RestRequest
+from sprawl.contract.schemas import RestRequest
+from sprawl.registry.rest import RegistryApi
 from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState
 from sprawl.registry.subject_access import SubjectAccess

@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from sprawl.api.front import HttpFront
+from sprawl.contract.schemas import RestResponse
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.server.registry_http import RegistryHttp
@@ -17,7 +18,7 @@ from sprawl.server.registry_http import RegistryHttp
 
 class Echo:
     async def answer(self, caller: Any, asked: Mapping[str, Any]) -> Mapping[str, Any]:
-        return {"status": 200, "body": asked["body"]}
+        return RestResponse(200, asked.body)
 
 
 async def anonymous(_: HttpRequest) -> Principal:

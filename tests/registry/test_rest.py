@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from sprawl.registry.rest import RegistryApi, RestRequest, is_quick
+from sprawl.contract.schemas import RestRequest
+from sprawl.registry.rest import RegistryApi, is_quick
 from sprawl.registry.subject_access import SubjectAccess
 from sprawl.security.access import AllowAll, Operation, Resource, topic
 from tests.registry.asked import AskedRegistry

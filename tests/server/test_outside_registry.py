@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.registry.service import RegistryCaller
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, AllowAll, Operation, Requester, Resource
@@ -42,9 +43,9 @@ async def test_users_see_the_schemas_of_their_topics_only() -> None:
 
         async def ask(method: str, target: str) -> tuple[int, Any]:
             path, _, query = target.partition("?")
-            caller, request = RegistryCaller(ANONYMOUS, "127.0.0.1"), {"method": method, "path": path, "query": query}
+            caller, request = RegistryCaller(ANONYMOUS, "127.0.0.1"), RestRequest(method, path, query=query)
             answer = await registry.answer(caller, request)
-            return answer["status"], json.loads(answer["body"])
+            return answer.status, json.loads(answer.body)
 
         assert await ask("GET", "/subjects") == (200, ["orders-value"])
         assert await ask("GET", "/schemas?latestOnly=true") == (200, [{"subject": "orders-value", **SCHEMA}])
@@ -78,14 +79,14 @@ async def test_requests_that_the_other_registry_may_read_differently_are_not_pas
         ("GET", "/subjects/orders-value/../salaries-value/versions/1", 404),
         ("PUT", "/config/orders-value", 403),
     ):
-        request = {"method": method, "path": path, "query": "", "body": '{"alias": "salaries-value"}'}
+        request = RestRequest(method, path, body='{"alias": "salaries-value"}')
         answer = await registry.answer(RegistryCaller(ANONYMOUS, "127.0.0.1"), request)
-        assert answer["status"] == status, path
+        assert answer.status == status, path
 
 
 async def test_a_registry_without_an_answer_is_named() -> None:
     registry = OutsideRegistry("http://ann:secret@127.0.0.1:1", RealRuntime(), AllowAll(), lambda *_: None)
-    request = {"method": "GET", "path": "/subjects", "query": ""}
+    request = RestRequest("GET", "/subjects")
     answer = await registry.answer(RegistryCaller(ANONYMOUS, "127.0.0.1"), request)
-    assert answer["status"] == 500
-    assert "http://127.0.0.1:1 cannot be reached" in answer["body"]
+    assert answer.status == 500
+    assert "http://127.0.0.1:1 cannot be reached" in answer.body

@@ -63,8 +63,8 @@ def test_quiet_topic_is_in_the_bucket_within_15_minutes_by_default(policy: str) 
         await world.stop_producing()
         promised, report = backup_of(world).age_seconds, await verified(world)
         assert promised - 1 <= report.age_seconds <= promised + 120
-        [row] = (await lose_disk_and_restore(world))["partitions"]
-        end = row["last_offset"] + 1
+        [row] = (await lose_disk_and_restore(world)).partitions
+        end = row.last_offset + 1
         assert 0 < seconds_of_lost_records(world, end) <= promised
         assert await read_whole(world.operator.links, 0, end) == [(offset, offset) for offset in range(end)]
 
@@ -82,8 +82,8 @@ def test_small_segments_are_joined_and_cost_few_requests() -> None:
         await world.stop_producing()
         await world.until(lambda: world.tier_end() == world.leader.log.log_end_offset)
         assert (await verified(world)).findings == ()
-        [row] = (await lose_disk_and_restore(world))["partitions"]
-        assert row["last_offset"] + 1 >= len(world.seen.acknowledged)
+        [row] = (await lose_disk_and_restore(world)).partitions
+        assert row.last_offset + 1 >= len(world.seen.acknowledged)
         await world.read_back()
 
     tell(2, story, settings={**CALM, "sprawl.tier.backup.age.ms": "5000"}, limit=800)
@@ -143,8 +143,8 @@ def test_clean_stop_of_all_nodes_uploads_all_records(nodes: int) -> None:
         await asyncio.gather(*(member.stop() for member in world.cluster.members.values()))
         world.faults.heal()
         world.cluster.members[1].config["sprawl.seeds"] = ""
-        [row] = (await lose_disk_and_restore(world))["partitions"]
-        assert row["last_offset"] + 1 >= len(world.seen.acknowledged) > 100
+        [row] = (await lose_disk_and_restore(world)).partitions
+        assert row.last_offset + 1 >= len(world.seen.acknowledged) > 100
         await world.read_back()
 
     tell(5, story, nodes=nodes)

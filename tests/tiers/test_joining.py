@@ -139,7 +139,7 @@ def test_a_restore_finds_segments_that_were_joined_after_the_backup() -> None:
             await world.until(lambda: world.tiering(1).counters.deleted_segments >= 10)
             await world.stop_producing()
             partition = await restore_from_bucket(world)
-        assert (partition["topic"], partition["missing"]) == (TOPIC, [])
+        assert (partition.topic, partition.missing) == (TOPIC, [])
         await world.read_back()
 
     tell(4, story, settings=OFTEN)

@@ -69,8 +69,8 @@ def test_diskless_partitions_that_the_backup_lacks_are_restored() -> None:
             await add_partitions(world, 3)
             written = {partition: await write(world, partition, 5) for partition in (0, 2)}
             report = await lose_disk_and_restore(world)
-        assert report["grown_topics"] == [TOPIC]
-        assert [(row["partition"], row["missing"]) for row in report["partitions"]] == [(0, []), (1, []), (2, [])]
+        assert report.grown_topics == [TOPIC]
+        assert [(row.partition, row.missing) for row in report.partitions] == [(0, []), (1, []), (2, [])]
         for partition, seen in written.items():
             check(partition, seen, await read_whole(world.operator.links, partition, len(seen.acknowledged)))
 
@@ -86,8 +86,8 @@ def test_manifests_tell_the_number_of_partitions_also_of_those_without_records()
             await write(world, 1, 100)
             await world.until(lambda: any(name.endswith(MANIFEST) for name in world.names()))
             report = await lose_disk_and_restore(world)
-        assert [row["partition"] for row in report["partitions"]] == [0, 1, 2, 3]
-        end = report["partitions"][1]["next_offset"]
+        assert [row.partition for row in report.partitions] == [0, 1, 2, 3]
+        end = report.partitions[1].next_offset
         assert len(await read_whole(world.operator.links, 1, end)) == end > 0
 
     tell(2, story, settings=RARELY)
@@ -157,13 +157,13 @@ def test_restored_topic_gets_its_former_replicas_as_nodes_join() -> None:
             member.crash()
             member.machine.disk.wipe()
         report = await lose_disk_and_restore(world)
-        assert [(row["replicas"], row["replicas_before"]) for row in report["partitions"]] == [(1, 3)]
+        assert [(row.replicas, row.replicas_before) for row in report.partitions] == [(1, 3)]
         secret = first.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}")
         for member in others:
             runtime = member.machine.boot()
             runtime.files.make_dirs(DIRECTORY)
             with closing(open_kept_twice(runtime, DIRECTORY)) as state:
-                establish(state, runtime, node_id=member.node_id, cluster_id=report["new_cluster_id"])
+                establish(state, runtime, node_id=member.node_id, cluster_id=report.new_cluster_id)
             runtime.files.write_atomic(f"{DIRECTORY}/{SECRET_FILE}", secret)
             member.start()
         await world.until(lambda: len(world.replicas()) == 3 and len(world.leader.replica.insync.isr) == 3)

@@ -11,6 +11,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.quorum.cluster_state import CLUSTER_STATE, PROTECTION, STATE_TOPICS
 from sprawl.quorum.features import SHARE_VERSION, FeatureChange
@@ -55,9 +56,9 @@ async def on_node(world: TieredWorld, work):
 
 
 async def registry(world: TieredWorld, method: str, path: str, body=None):
-    request = {"method": method, "path": path, "body": json.dumps(body or {})}
+    request = RestRequest(method, path, body=json.dumps(body or {}))
     caller = SimpleNamespace(principal=ANONYMOUS, client_host="")
-    return json.loads((await on_node(world, lambda node: node.registry.service.answer(caller, request)))["body"])
+    return json.loads((await on_node(world, lambda node: node.registry.service.answer(caller, request))).body)
 
 
 async def register(world: TieredWorld, name: str, context: str = "", **more) -> int:
@@ -171,7 +172,7 @@ def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() ->
         report = await lose_disk_and_restore(world)
         after = await on_node(world, lambda node: asyncio.sleep(0, node.image()))
         assert (after.security, after.features) == (before.security, before.features)
-        lost = {row["item"]: row["names"] for row in report["state"] if row["after_restore"] == "lost"}
+        lost = {row.item: row.names for row in report.state if row.after_restore == "lost"}
         assert lost.items() >= {"share-groups": None, "links": ["old"], "deleted-topics": [TOPIC]}.items()
         assert not lost.keys() & {"acls", "users", "quotas", "transactions"}
 
@@ -188,7 +189,7 @@ def test_restore_names_what_an_older_backup_lacks() -> None:
             lost_id = await register(world, "Order")
             await asyncio.sleep(5)
             report = await lose_disk_and_restore(world)
-        lost = {row["item"] for row in report["state"] if row["after_restore"] == "lost"}
+        lost = {row.item for row in report.state if row.after_restore == "lost"}
         assert lost >= {item.key for item in CLUSTER_STATE if item.verbatim} | {"links", "schemas"}
         assert await register(world, "User") > lost_id
 

@@ -16,6 +16,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.api.declarations import Caller
+from sprawl.contract.schemas import RestRequest
 from sprawl.quorum.topic_policy import check_validation
 from sprawl.registry.service import OwnRegistry
 from sprawl.security.access import ANONYMOUS
@@ -47,10 +48,10 @@ class Shop:
     api: Asked
 
     async def registry(self, method: str, path: str, body: Any = None) -> Any:
-        request = {"method": method, "path": path, "body": json.dumps(body) if body else ""}
+        request = RestRequest(method, path, body=json.dumps(body) if body else "")
         answer = await self.api.world.built[0].registry.service.answer(Caller(ANONYMOUS, "127.0.0.1"), request)
-        assert answer["status"] == 200, answer
-        return json.loads(answer["body"])
+        assert answer.status == 200, answer
+        return json.loads(answer.body)
 
     async def register(self, subject: str, schema: str = AVRO, kind: str = "AVRO") -> int:
         answer = await self.registry("POST", f"/subjects/{subject}/versions", {"schema": schema, "schemaType": kind})

@@ -12,6 +12,8 @@ import random
 from datetime import datetime
 from typing import Any, Final
 
+from msgspec import to_builtins
+
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import BadBackup
@@ -56,7 +58,7 @@ async def lose_all_disks_and_restore(cluster: SimulatedCluster, rng: random.Rand
     runtime.files.make_dirs(DIRECTORY)
     store = await tier.open(SETTINGS["sprawl.tier.url"], runtime)
     request = RestoreRequest(DIRECTORY, first.node_id, (), "", accept_loss=True, execute=True)
-    found = await first.machine.run(restore(store, runtime, request))
+    found = to_builtins(await first.machine.run(restore(store, runtime, request)))
     # Records that were deleted after the last backup look like lost ones, and other topics were deleted.
     if damages := [each for each in found["damages"] if each.startswith(("journal/", "topics/", f"{TOPIC}-"))]:
         raise HistoryError(f"the bucket lacks records: {damages}")

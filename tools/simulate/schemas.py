@@ -11,6 +11,7 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final
 
+from sprawl.contract.schemas import RestRequest
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -80,7 +81,7 @@ class SchemaClients:
 
     async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> tuple[int, Any]:
         """Asks any node until one answers."""
-        asked = {"method": method, "path": path, "body": "" if body is None else json.dumps(body)}
+        asked = RestRequest(method, path, body="" if body is None else json.dumps(body))
         while True:
             member = self._runtime.rng.choice(list(self._cluster.members.values()))
             services = member.node.services if member.up and member.node is not None else None
@@ -88,7 +89,7 @@ class SchemaClients:
                 try:
                     async with asyncio.timeout(self._runtime.rng.choice(PATIENCES_MS) / 1000):
                         answer = await member.machine.run(services.registry.service.answer(_SchemaClient(), asked))
-                    return answer["status"], json.loads(answer["body"])
+                    return answer.status, json.loads(answer.body)
                 except (ApiError, ClientError, OSError, NodeDownError):
                     pass
             await asyncio.sleep(PAUSE)

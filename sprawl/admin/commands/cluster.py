@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Sequence
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
+from msgspec import UNSET, structs
 
 from sprawl.admin.errors import fail
-from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, for_people, numbers_in, show, show_rows
-from sprawl.admin.output import Cells, flat_rows, visible
+from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, numbers_in, show, show_rows
+from sprawl.admin.output import Cells, all_cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.contract.restore import RestoredPartitionRow, RestoreReport
 from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
 from sprawl.operations.doctor.examination import examine, examine_stop
 from sprawl.operations.doctor.incidents import incidents_of
@@ -159,24 +161,24 @@ def cluster_restore(
     request = RestoreRequest(
         posixpath.abspath(data_dir), node_id, _nodes(",".join(others or ()), node_id), cluster, accept_loss, yes
     )
-    found: dict[str, Any] = in_store(from_, lambda store, runtime: restore(store, runtime, request))
-    show(_for_people(found) if for_people(output) else found, output, "partitions", wide=["known_until"])
+    report = in_store(from_, lambda store, runtime: restore(store, runtime, request))
+    show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
     said = (
         f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={from_}"
         if yes
         else "nothing was changed; --yes does it"
     )
-    if found["grown_topics"]:
+    if report.grown_topics:
         typer.echo(
-            f"{', '.join(found['grown_topics'])}: got partitions after the backup was written. Compare their number "
+            f"{', '.join(report.grown_topics)}: got partitions after the backup was written. Compare their number "
             "with the former one before producers start, because further partitions without records may be missing",
             err=True,
         )
-    for row in found["state"]:
-        if row["after_restore"] == "lost":
-            typer.echo(f"not restored: {row['holds']}{_some(row['names'])}; {row['advice']}", err=True)
-    split = found["split_transactions"]
-    typer.echo(f"warning: {split['message']}. Next: {split['advice']}", err=True)
+    for row in report.state:
+        if row.after_restore == "lost":
+            typer.echo(f"not restored: {row.holds}{_some(row.names)}; {row.advice}", err=True)
+    split = report.split_transactions
+    typer.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
     if yes:
         typer.echo(
             f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
@@ -184,7 +186,7 @@ def cluster_restore(
             "another file. Machines that join need the secret that counts",
             err=True,
         )
-    later = f"Records committed after {found['known_until']}" if found["known_until"] else "Records"
+    later = f"Records committed after {report.known_until}" if report.known_until else "Records"
     typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
 
 
@@ -203,11 +205,28 @@ def _nodes(text: str, first: int) -> tuple[int, ...]:
     return tuple(nodes)
 
 
-def _for_people(found: dict[str, Any]) -> dict[str, Any]:
-    drawn = [
-        f"{each['group']} in {each['topic']}-{each['partition']} from {each['committed']} to {each['restored']}"
-        for each in found["commits_drawn_back"]
-    ]
-    told = {**found, "commits_drawn_back": "; ".join(drawn) or "-", "damages": "; ".join(found["damages"]) or "-"}
-    in_sentences = ("grown_topics", "state", "split_transactions")
-    return {name: value for name, value in told.items() if value is not None and name not in in_sentences}
+def _restore_facts(report: RestoreReport) -> Cells:
+    drawn_back = (
+        f"{commit.group} in {commit.topic}-{commit.partition} from {commit.committed} to {commit.restored}"
+        for commit in report.commits_drawn_back
+    )
+    facts = {
+        "cluster_id": report.cluster_id,
+        "new_cluster_id": report.new_cluster_id,
+        "backup_written": report.backup_written,
+        "known_until": report.known_until,
+        "complete_until": report.complete_until,
+        "topics_without_backup": report.topics_without_backup,
+        "topics": report.topics,
+        "groups": report.groups,
+        "unreadable_group_records": report.unreadable_group_records,
+        "commits_drawn_back": "; ".join(drawn_back),
+        "damages": "; ".join(report.damages),
+    }
+    return {name: value for name, value in facts.items() if value is not None}
+
+
+def _without_time(partition: RestoredPartitionRow) -> Cells:
+    narrow = structs.replace(partition)
+    narrow.known_until = UNSET
+    return all_cells(narrow)

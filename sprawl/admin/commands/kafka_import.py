@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -23,6 +23,7 @@ from sprawl.admin.options import (
 )
 from sprawl.admin.session import run
 from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
+from sprawl.contract.local_commands import ImportedPartition
 from sprawl.operations.errors import USAGE, ClusterRefusedError
 
 if TYPE_CHECKING:
@@ -100,10 +101,10 @@ def topic_import(
         fail_by(problem)
     places = {(each.kafka.topic, each.index): (to or each.kafka.topic, each.index) for each in sources}
 
-    async def work(session: Session) -> tuple[list[Any], list[str]]:
+    async def work(session: Session) -> tuple[list[ImportedPartition], list[str]]:
         """Returns a row for each partition, and the groups that continue in this cluster."""
         rows = await imported(session, sources, request, lambda size: update(advance=size), execute=yes)
-        left_out = {row["topic"] for row in rows if row["state"] == LEFT_OUT}
+        left_out = {row.topic for row in rows if row.state == LEFT_OUT}
         taken = {old: new for old, new in places.items() if new[0] not in left_out}
         return rows, await commit_offsets(session, offsets, taken, execute=yes)
 

@@ -12,6 +12,7 @@ from sprawl.admin.client_settings import BadSettings, Profiles, client_settings,
 from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import OutputOption, show_rows
 from sprawl.admin.target import profiles_path
+from sprawl.contract.local_commands import ListedProfile
 from sprawl.operations.errors import CONFLICT, NOT_FOUND
 
 app = typer.Typer()
@@ -26,13 +27,13 @@ def profile_list(output: OutputOption = None) -> None:
     """
     profiles = _loaded()
     rows = [
-        {
-            "name": name,
-            "bootstrap": settings.get("bootstrap.servers"),
-            "protocol": settings.get("security.protocol", "PLAINTEXT"),
-            "mechanism": settings.get("sasl.mechanism"),
-            "current": name == profiles.current,
-        }
+        ListedProfile(
+            name=name,
+            bootstrap=settings.get("bootstrap.servers"),
+            protocol=settings.get("security.protocol", "PLAINTEXT"),
+            mechanism=settings.get("sasl.mechanism"),
+            current=name == profiles.current,
+        )
         for name, settings in sorted(profiles.by_name.items())
     ]
     show_rows(rows, output)

@@ -6,7 +6,7 @@ import sys
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
@@ -19,6 +19,7 @@ from sprawl.admin.session import run
 from sprawl.admin.standard_input import input_lines
 from sprawl.admin.times import typed_ms
 from sprawl.config.text_files import EncodingError
+from sprawl.contract.records import ProducedRange
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.json_records import JsonRecords
@@ -200,20 +201,20 @@ class _ProducedRecords:
     def __init__(self, topic: str, most: int) -> None:
         self.left = most
         self._topic = topic
-        self._rows: dict[int, dict[str, Any]] = {}
+        self._rows: dict[int, ProducedRange] = {}
 
     def add(self, written: Written) -> None:
-        first = {"topic": self._topic, "partition": written.partition, "first": written.offset}
+        first = ProducedRange(self._topic, written.partition, written.offset)
         row = self._rows.setdefault(written.partition, first)
-        row["last"] = written.offset + len(written.places) - 1
-        row["records"] = row.get("records", 0) + len(written.places)
+        row.last = written.offset + len(written.places) - 1
+        row.records += len(written.places)
         self.left -= len(written.places)
 
     @property
     def count(self) -> int:
-        return sum(row["records"] for row in self._rows.values())
+        return sum(row.records for row in self._rows.values())
 
-    def rows(self) -> list[dict[str, Any]]:
+    def rows(self) -> list[ProducedRange]:
         return [self._rows[partition] for partition in sorted(self._rows)]
 
 

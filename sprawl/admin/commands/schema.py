@@ -5,10 +5,11 @@ from __future__ import annotations
 import json
 import re
 from difflib import unified_diff
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 from urllib.parse import quote
 
 import typer
+from msgspec import structs
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Output, OutputOption, Timeout, for_people, show_one, show_rows
@@ -16,7 +17,16 @@ from sprawl.admin.registry_client import RegistryClient
 from sprawl.admin.schema_settings import RegistryOption
 from sprawl.config.named_files import read_file
 from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
+from sprawl.contract.subjects import (
+    CompatibilityAnswer,
+    ListedSchema,
+    RegisteredVersion,
+    SchemaComparison,
+    SchemaDescription,
+    SchemaDraft,
+    SubjectReference,
+)
+from sprawl.operations.errors import UNHEALTHY, USAGE
 
 app = typer.Typer()
 Subject = Annotated[str, typer.Argument(help="Such as `orders-value`: TOPIC-value or TOPIC-key.")]
@@ -73,13 +83,13 @@ def schema_describe(
     Example: `sprawl-admin schema describe orders-value --version 3 --text > order.avsc`
     """
     client = RegistryClient(registry, bootstrap, http, timeout)
-    found = client.version(subject, version)
+    schema = client.version(subject, version)
     if text:
-        typer.echo(_indented(found))
+        typer.echo(_indented(schema))
         return
-    versions = client.ask("GET", f"/subjects/{quote(subject, safe='')}/versions")
-    details = {**_row(found), "versions": versions, "references": found.get("references") or []}
-    show_one({**details, "schema": found["schema"]}, output)
+    versions = client.ask("GET", f"/subjects/{quote(subject, safe='')}/versions", answer=list[int])
+    row, references = structs.asdict(_row(schema)), schema.references or []
+    show_one(SchemaDescription(**row, versions=versions, references=references, schema=schema.schema), output)
 
 
 @app.command("register")
@@ -100,11 +110,11 @@ def schema_register(
     """
     client = RegistryClient(registry, bootstrap, http, timeout)
     body = _body(client, file, kind, references or ())
-    client.ask("POST", f"/subjects/{quote(subject, safe='')}/versions", body)
-    found = client.ask(
-        "POST", f"/subjects/{quote(subject, safe='')}", body
-    )  # older registries answer with the id alone
-    show_one(_row({"schemaType": body["schemaType"], **found}), output)
+    path = f"/subjects/{quote(subject, safe='')}"
+    client.ask("POST", f"{path}/versions", body, answer=object)  # older registries answer with the id alone
+    schema = client.ask("POST", path, body, answer=RegisteredVersion)
+    schema.schema_type = body.schema_type
+    show_one(_row(schema), output)
 
 
 @app.command("check")
@@ -145,30 +155,31 @@ def schema_compare(
     """
     client = RegistryClient(registry, bootstrap, http, timeout)
     before, after = client.version(subject, old), client.version(subject, new)
-    first, second = (f"{subject} version {each['version']}" for each in (before, after))
+    first, second = (f"{subject} version {each.version}" for each in (before, after))
     lines = list(unified_diff(_indented(before).split("\n"), _indented(after).split("\n"), first, second, lineterm=""))
-    body = {name: after[name] for name in ("schema", "schemaType", "references") if after.get(name)}
+    body = SchemaDraft(schema=after.schema, schema_type=after.schema_type, references=after.references or None)
     verdict = _verdict(client, subject, f"/{old}", body)
     if for_people(output):
         typer.echo("\n".join(lines) if lines else "no differences")
-    _tell({**verdict, "differences": lines}, f"version {after['version']} may follow version {old}", output)
+    verdict.differences = lines
+    _tell(verdict, f"version {after.version} may follow version {old}", output)
 
 
-def _row(schema: dict[str, Any]) -> dict[str, Any]:
-    kind = (schema.get("schemaType") or "AVRO").lower()
-    return {"subject": schema["subject"], "version": schema["version"], "id": schema["id"], "type": kind}
+def _row(schema: RegisteredVersion) -> ListedSchema:
+    kind = (schema.schema_type or "AVRO").lower()
+    return ListedSchema(schema.subject, schema.version, schema.id, kind)
 
 
-def _indented(schema: dict[str, Any]) -> str:
+def _indented(schema: RegisteredVersion) -> str:
     """Returns the schema with a line for each part. Registries keep JSON on one line."""
-    text: str = schema["schema"]
+    text = schema.schema
     try:
         return json.dumps(json.loads(text), indent=2, ensure_ascii=False)
     except ValueError:
         return text.rstrip("\n")
 
 
-def _body(client: RegistryClient, file: str, kind: str | None, references: list[str] | tuple[()]) -> dict[str, Any]:
+def _body(client: RegistryClient, file: str, kind: str | None, references: list[str] | tuple[()]) -> SchemaDraft:
     """Ends the command if the file cannot be used."""
     ending = file[file.rfind(".") :].lower() if "." in file else ""
     chosen = (kind or _KINDS.get(ending, "")).upper()
@@ -183,37 +194,30 @@ def _body(client: RegistryClient, file: str, kind: str | None, references: list[
     if not text.strip():
         fail(f"{file} is empty", USAGE)
     found = [_reference(client, reference) for reference in references]
-    named = {each["name"] for each in found}
+    named = {each.name for each in found}
     if chosen == "PROTOBUF":
         for name in _IMPORT.findall(text):
             if name not in named and not name.startswith(_KNOWN):
                 fail(f"{file} imports {name}: register it, and add --reference {name}=SUBJECT", USAGE)
-    return {"schema": text, "schemaType": chosen, "references": found}
+    return SchemaDraft(schema=text, schema_type=chosen, references=found)
 
 
-def _reference(client: RegistryClient, text: str) -> dict[str, Any]:
+def _reference(client: RegistryClient, text: str) -> SubjectReference:
     name, sign, place = text.partition("=")
     subject, colon, version = place.rpartition(":")
     if not sign or not name or not place:
         fail(f"{text}: a reference is NAME=SUBJECT or NAME=SUBJECT:VERSION, such as address.proto=address:1", USAGE)
     if colon and subject and version.isdecimal():
-        return {"name": name, "subject": subject, "version": int(version)}
-    return {"name": name, "subject": place, "version": client.version(place, None)["version"]}
+        return SubjectReference(name, subject, int(version))
+    return SubjectReference(name, place, client.version(place, None).version)
 
 
-def _verdict(client: RegistryClient, subject: str, version: str, body: dict[str, Any]) -> dict[str, Any]:
+def _verdict(client: RegistryClient, subject: str, version: str, body: SchemaDraft) -> SchemaComparison:
     path = f"/compatibility/subjects/{quote(subject, safe='')}/versions{version}?verbose=true"
-    try:
-        answer = client.answer("POST", path, body)
-    except ClusterRefusedError as problem:
-        if problem.exit_code != NOT_FOUND:
-            fail(str(problem), problem.exit_code)
-        answer = {"is_compatible": True}  # the subject is new
-    messages = answer.get("messages") or []
-    reasons = [
-        message for message in messages if "description:" in message
-    ] or messages  # others repeat schemas and settings
-    return {"compatible": answer["is_compatible"], "reasons": list(map(_in_words, reasons))}
+    answer = client.ask("POST", path, body, answer=CompatibilityAnswer, missing=CompatibilityAnswer(True))
+    messages = answer.messages or []
+    reasons = [message for message in messages if "description:" in message]  # others repeat schemas and settings
+    return SchemaComparison(answer.is_compatible, list(map(_in_words, reasons or messages)))
 
 
 def _in_words(message: str) -> str:
@@ -222,13 +226,13 @@ def _in_words(message: str) -> str:
     return ": ".join(parts) or message
 
 
-def _tell(verdict: dict[str, Any], good: str, output: Output | None) -> None:
+def _tell(verdict: SchemaComparison, good: str, output: Output | None) -> None:
     """Ends the command with exit code 7 if the schemas are not compatible."""
     if not for_people(output):
         show_one(verdict, output)
-    elif verdict["compatible"]:
+    elif verdict.compatible:
         typer.echo(good)
     else:
-        typer.echo("\n".join(["not compatible:", *(f"- {each}" for each in verdict["reasons"])]), err=True)
-    if not verdict["compatible"]:
+        typer.echo("\n".join(["not compatible:", *(f"- {each}" for each in verdict.reasons)]), err=True)
+    if not verdict.compatible:
         raise typer.Exit(UNHEALTHY)

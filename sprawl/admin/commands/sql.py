@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
 import typer
+from msgspec import UNSET
 
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
+from sprawl.contract.sql import SqlRequest, SqlResult, SqlTopic
 from sprawl.operations.errors import PARTIAL
 
 _SECONDS: Final = 120.0
@@ -44,31 +46,31 @@ def sql(
 
     Example: `sprawl-admin sql "SELECT customer.name, sum(amount) FROM orders GROUP BY 1"`
     """
-    limit = {} if records is None else {"records": records}
-    answer = ask(where, "POST", "/v1/sql", {"query": query, "rows": rows, **limit}, _SECONDS)
-    notes = list(zip(answer["notes"], map(_has_warnings, answer["topics"]), strict=True))
+    answer = ask(where, "POST", "/v1/sql", SqlRequest(query, rows, records or UNSET), _SECONDS, answer=SqlResult)
+    notes = list(zip(answer.notes, map(_has_warnings, answer.topics), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
         typer.echo(f"Warning: {visible(note)}", err=True)
-    if answer["more_rows"]:
-        typer.echo(f"There are more than these {len(answer['rows'])} rows: use --rows.", err=True)
-    names = _distinct([column["name"] for column in answer["columns"]])
+    if answer.more_rows:
+        typer.echo(f"There are more than these {len(answer.rows)} rows: use --rows.", err=True)
+    names = _distinct([column.name for column in answer.columns])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(
         [
             {name: value if keeps_lists else _cell(value) for name, value in zip(names, row, strict=True)}
-            for row in answer["rows"]
+            for row in answer.rows
         ],
         output,
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
         typer.echo(visible(note), err=True)
-    if any(topic["missing_partitions"] or topic.get("may_be_outdated") for topic in answer["topics"]):
+    if any(topic.missing_partitions or topic.may_be_outdated for topic in answer.topics):
         raise typer.Exit(PARTIAL)
 
 
-def _has_warnings(topic: Mapping[str, Any]) -> bool:
-    """Nodes of earlier releases send no `warnings`."""
-    return any(map(topic.get, ("warnings", "left_out", "missing_partitions", "may_lack_fields", "invalid", "rest")))
+def _has_warnings(topic: SqlTopic) -> bool:
+    """Returns True if numbers may be incomplete. Nodes of earlier releases send no `warnings`."""
+    is_partial = topic.left_out or topic.missing_partitions or topic.may_lack_fields or topic.invalid or topic.rest
+    return bool(topic.warnings or is_partial)
 
 
 def _distinct(names: Sequence[str]) -> list[str]:

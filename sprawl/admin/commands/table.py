@@ -14,6 +14,7 @@ from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_o
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
 from sprawl.config.tables import can_write_tables, column_problem
+from sprawl.contract.local_commands import WrittenTable
 from sprawl.extras import install_advice
 from sprawl.operations.errors import USAGE
 
@@ -115,4 +116,4 @@ def table_run(
         lambda session: write_table(session, topic, url, settings, schemas, once=once),
         once=True,
     )
-    show_one({"topic": topic, "rows": done.rows, "invalid": done.invalid, "files": done.files}, output)
+    show_one(WrittenTable(topic, done.rows, done.invalid, done.files), output)
