@@ -75,7 +75,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     now_ms = runtime.clock.wall_ms()
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
-    lost = [*there.unreadable, *(damage.what for damage in damages)]
+    lost = [*there.unreadable.values(), *(damage.what for damage in damages)]
     lost += [f"{gap.name}, offsets {gap.loss}" for gap in there.gaps]
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:

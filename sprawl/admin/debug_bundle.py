@@ -11,10 +11,10 @@ import json
 import platform
 import zipfile
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import asdict
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, TypeVar
+from uuid import UUID
 
 import msgspec
 
@@ -35,6 +35,8 @@ from sprawl.operations.listings import describe_cluster, list_brokers
 from sprawl.operations.quorum import describe_quorum
 from sprawl.reporting.logs import redacted, without_secrets
 from sprawl_protocol.api import ApiKey
+
+T = TypeVar("T")
 
 ERRORS: Final = "errors.txt"
 MOST_BYTES_OF_FILE: Final = 8 * 1024 * 1024
@@ -58,7 +60,7 @@ class DebugBundle:
     def names(self) -> list[str]:
         return sorted(self._files)
 
-    def add(self, name: str, value: Any) -> None:
+    def add(self, name: str, value: object) -> None:
         """Adds a text, or any other value as JSON."""
         if isinstance(value, str):
             text = redacted(value)
@@ -103,6 +105,27 @@ _EVENTS: Final = 1000
 _TOPIC_SETTINGS: Final = ("cleanup.policy", "min.insync.replicas", "retention.bytes", "retention.ms", "segment.bytes")
 
 
+class _BundledPartition(msgspec.Struct):
+    id: int
+    leader: int
+    epoch: int
+    replicas: tuple[int, ...]
+    in_sync: tuple[int, ...]
+
+
+class _BundledTopic(msgspec.Struct):
+    name: str
+    id: UUID
+    settings: Mapping[str, str]
+    partitions: list[_BundledPartition] = []
+
+
+class _BundledApi(msgspec.Struct):
+    api: str
+    lowest: int
+    highest: int
+
+
 class BundleContents:
     """Collects the contents of a debug bundle from all nodes that can be reached.
 
@@ -131,12 +154,12 @@ class BundleContents:
             *(self._node(each) for each in brokers),
         )
         await asyncio.gather(
-            self._file("groups.json", partial(self._persistently, lambda: _as_dicts(group_lags(session)))),
+            self._file("groups.json", partial(self._persistently, lambda: group_lags(session))),
             self._file("doctor.json", partial(self._persistently, self._findings)),
             self._file("events.json", partial(self._persistently, self._events)),
         )
 
-    async def _persistently(self, read: Callable[[], Awaitable[Any]]) -> Any:
+    async def _persistently(self, read: Callable[[], Awaitable[T]]) -> T:
         """Reads up to three times. A broker that hangs gets fenced meanwhile, and others answer for it."""
         for _ in range(_ATTEMPTS - 1):
             try:
@@ -145,7 +168,7 @@ class BundleContents:
                 await sleep(_PAUSE)
         return await read()
 
-    async def _file(self, name: str, read: Callable[[], Awaitable[Any]]) -> Any:
+    async def _file(self, name: str, read: Callable[[], Awaitable[T]]) -> T | None:
         """Adds what `read` returns to the bundle. Returns None if it fails."""
         try:
             async with asyncio.timeout_at(self._deadline):
@@ -170,7 +193,7 @@ class BundleContents:
             return
         settings = partial(describe_settings, session, "broker", str(number), everything=True)
         await self._file(f"{folder}/settings.json", settings)
-        await self._file(f"{folder}/disks.json", lambda: _as_dicts(disks_of(session, number)))
+        await self._file(f"{folder}/disks.json", lambda: disks_of(session, number))
         try:
             async with asyncio.timeout_at(self._deadline):
                 address = await self._http_address(number)
@@ -208,22 +231,14 @@ class BundleContents:
             raise ClusterRefusedError(f"{address}{path}: the answer is no JSON, or too long") from None
         return "\n".join([*found, ""]) if name == "log.txt" else found
 
-    async def _topics(self) -> list[dict[str, Any]]:
+    async def _topics(self) -> list[_BundledTopic]:
         placed = await layout(self._session)
-        settings = await topic_settings(self._session, {each.topic for each in placed}, _TOPIC_SETTINGS)
-        topics: dict[str, dict[str, Any]] = {
-            each.topic: {"name": each.topic, "id": str(each.topic_id), "settings": settings.get(each.topic, {})}
-            for each in placed
-        }
-        for each in placed:
-            partition = {
-                "id": each.partition,
-                "leader": each.leader,
-                "epoch": each.leader_epoch,
-                "replicas": each.replicas,
-                "in_sync": each.in_sync,
-            }
-            topics[each.topic].setdefault("partitions", []).append(partition)
+        ids = {place.topic: place.topic_id for place in placed}
+        settings = await topic_settings(self._session, set(ids), _TOPIC_SETTINGS)
+        topics = {name: _BundledTopic(name, topic_id, settings.get(name, {})) for name, topic_id in ids.items()}
+        for place in placed:
+            row = _BundledPartition(place.partition, place.leader, place.leader_epoch, place.replicas, place.in_sync)
+            topics[place.topic].partitions.append(row)
         return list(topics.values())
 
     async def _events(self) -> list[ListedEvent]:
@@ -233,17 +248,8 @@ class BundleContents:
         return diagnose(await facts_of(self._session))
 
 
-async def _as_dicts(work: Awaitable[Iterable[Any]]) -> list[dict[str, Any]]:
-    return [asdict(each) for each in await work]
-
-
-async def _apis(session: Session, broker: int) -> list[dict[str, Any]]:
+async def _apis(session: Session, broker: int) -> list[_BundledApi]:
     """Returns the versions of each API that the broker serves."""
-    return [
-        {
-            "api": ApiKey(key).name if key in ApiKey._value2member_map_ else str(key),
-            "lowest": versions.lowest,
-            "highest": versions.highest,
-        }
-        for key, versions in sorted((await session.versions(broker)).items())
-    ]
+    names = {int(key): key.name for key in ApiKey}
+    served = sorted((await session.versions(broker)).items())
+    return [_BundledApi(names.get(key, str(key)), versions.lowest, versions.highest) for key, versions in served]

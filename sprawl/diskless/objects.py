@@ -51,6 +51,10 @@ _NAME: Final = re.compile(r"[0-9]+-[0-9]+-[0-9a-f]+")
 class BadJournalObject(Exception):
     """The bytes are not those of a journal's object, or are damaged."""
 
+    def __init__(self, reason: str, key: str = "") -> None:
+        super().__init__(reason)
+        self.key = key
+
 
 @dataclass(frozen=True, slots=True)
 class JournalPart:

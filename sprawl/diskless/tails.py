@@ -86,7 +86,7 @@ async def _refuse_loss(store: ObjectStore, journal: str, end: int, keys: Iterabl
 
 
 def _unusable(store: ObjectStore, key: str, why: str) -> BadJournalObject:
-    return BadJournalObject(f"{key} in {store.url} {why}")
+    return BadJournalObject(f"{key} in {store.url} {why}", key)
 
 
 async def _probable_end(store: ObjectStore, journal: str, start: int, seal_bytes: int) -> int:
@@ -295,17 +295,17 @@ class LeftRecords:
 
 async def find_left_records(
     store: ObjectStore, *, deep: bool = True
-) -> tuple[dict[TopicIdPartition, list[LeftRecords]], list[str]]:
-    """Searches all journals, for a restore without `__sprawl_tier`. Also returns what is damaged: the records behind it
+) -> tuple[dict[TopicIdPartition, list[LeftRecords]], dict[str, str]]:
+    """Searches all journals, for a restore without `__sprawl_tier`. Also returns damages by key: records behind them
     are left out. `deep`: reads all records, not only the headers. Raises `StoreError`."""
     found: dict[TopicIdPartition, list[LeftRecords]] = defaultdict(list)
-    damages: list[str] = []
+    damages: dict[str, str] = {}
     for journal, listed in (await list_journals(store)).items():
         numbers = {number for key in listed.keys if (number := number_in(key)) is not None}.difference(listed.seals)
         try:
             first = until = await first_number(store, journal)
         except Corrupt as problem:
-            damages.append(str(problem))
+            damages[start_key(journal)] = str(problem)
             continue
         while first - 1 in numbers:
             first -= 1
@@ -314,14 +314,14 @@ async def find_left_records(
         try:
             await _refuse_loss(store, journal, until, listed.keys)
         except BadJournalObject as problem:
-            damages.append(str(problem))
+            damages[problem.key] = str(problem)
         for key, left in await _left_in(store, journal, range(first, until), listed, damages, deep=deep):
             found[key].append(left)
     return found, damages
 
 
 async def _left_in(
-    store: ObjectStore, journal: str, numbers: range, listed: ListedJournal, damages: list[str], *, deep: bool
+    store: ObjectStore, journal: str, numbers: range, listed: ListedJournal, damages: dict[str, str], *, deep: bool
 ) -> list[tuple[TopicIdPartition, LeftRecords]]:
     async def parts_in(number: int) -> Loaded:
         if deep:
@@ -336,7 +336,7 @@ async def _left_in(
             if isinstance(parts, NotFound) and await first_number(store, journal) > number:
                 continue  # its owner has deleted it meanwhile
             if isinstance(parts, BadJournalObject | Corrupt | NotFound):
-                damages.append(str(parts))
+                damages[key_of(journal, number)] = str(parts)
                 return list(sections.values())
             if isinstance(parts, BaseException):
                 raise parts

@@ -7,8 +7,9 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
+from sprawl.contract.tiers import TieredOffsets
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.layout import Placed, layout, leaders
@@ -20,8 +21,8 @@ LATEST_TIERED: Final = -5
 """ListOffsets' numbers."""
 
 
-async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[dict[str, Any]]:
-    """Unknown offsets are None. `placed`: the layout of partitions, if the caller has it."""
+async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[TieredOffsets]:
+    """Lists the partitions with a cloud tier. `placed`: the layout of partitions, if the caller has it."""
     if placed is None:
         placed = await layout(cluster)
     settings = await topic_settings(cluster, {partition.topic for partition in placed}, (ENABLED,))
@@ -33,15 +34,15 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
     for part in sorted((place.topic, place.partition) for place in tiered):
         begins, on_disk, last = start.get(part), local.get(part), copied.get(part, -1)
         rows.append(
-            {
-                "id": f"{part[0]}-{part[1]}",
-                "topic": part[0],
-                "partition": part[1],
-                "start": begins,
-                "in_cloud_to": None if last < 0 else last,
-                "on_disk_from": on_disk,
-                "end": end.get(part),
-                "only_in_cloud": None if begins is None or on_disk is None else max(0, on_disk - begins),
-            }
+            TieredOffsets(
+                id=f"{part[0]}-{part[1]}",
+                topic=part[0],
+                partition=part[1],
+                start=begins,
+                in_cloud_to=None if last < 0 else last,
+                on_disk_from=on_disk,
+                end=end.get(part),
+                only_in_cloud=None if begins is None or on_disk is None else max(0, on_disk - begins),
+            )
         )
     return rows

@@ -36,19 +36,20 @@ class LaterSegments:
     """With the segments at the ends of their partitions."""
     origins: Sequence[Origin]
     """From all manifests of the cluster that the backup does not name. They may know newer topics and partitions."""
-    damages: Sequence[str]
+    damages: Mapping[str, str]
+    """Reasons, by the keys of the manifests."""
 
 
 async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mapping[str, ListedObject]) -> LaterSegments:
     """`listed`: all objects below `topics/`. Raises `StoreError`."""
-    damages: list[str] = []
+    damages: dict[str, str] = {}
     uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
     candidates = _candidates(backup, listed)
     for at in range(0, len(candidates), _AT_ONCE):
         keys = candidates[at : at + _AT_ONCE]
         for key, read in zip(keys, await asyncio.gather(*(_read(store, key) for key in keys)), strict=True):
             if isinstance(read, str) and _is_behind_backup(backup, key):
-                damages.append(read)
+                damages[key] = read
             elif isinstance(read, Manifest) and read.origin.cluster_id == backup.cluster_id:
                 uploaded[(read.origin.topic_id, read.origin.partition)].append(read)
     topics = {topic.id for topic in backup.cluster.topics}

@@ -39,8 +39,8 @@ class RestoreGap:
 class Restorable:
     plan: RestorePlan
     gaps: tuple[RestoreGap, ...]
-    unreadable: tuple[str, ...]
-    """Damaged or missing objects of journals, and damaged manifests that the backup does not know yet."""
+    unreadable: Mapping[str, str]
+    """Reasons by key, for damaged or missing objects of journals, and damaged manifests newer than the backup."""
     new_topics: tuple[str, ...]
     """Topics with records in the bucket that are too new for the backup."""
     grown_topics: tuple[str, ...]
@@ -72,7 +72,7 @@ async def read_restorable(
     return Restorable(
         plan,
         gaps,
-        unreadable=(*unreadable, *later.damages),
+        unreadable={**unreadable, **later.damages},
         new_topics=_new_topics(backup, left, later.origins),
         grown_topics=tuple(sorted(topic.name for topic in grown.values())),
         has_journals=bool(left or unreadable),

@@ -75,7 +75,7 @@ class TierScrubber:
             return False
         there = bucket.catalogs[key].get(segment.id)
         if findings and there is not None and there.state is SegmentState.COPY_FINISHED:
-            self._found(key, segment, f"{findings[0].object}: {findings[0].trouble.value}, {findings[0].what}")
+            self._found(key, segment, f"{findings[0].object}: {findings[0].kind}, {findings[0].cause}")
         return True
 
     async def _came(self, size: int) -> None:

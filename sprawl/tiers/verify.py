@@ -1,7 +1,7 @@
 """Compares the objects in a bucket with its cluster's backup.
 
-In: a backup, and the bucket's list. Out: a `Finding` for each difference. Pure, except for `read_through`, which reads
-all bytes of one segment. Repairs nothing.
+In: a backup, and the bucket's list. Out: a `TierFinding` for each difference. Pure, except for `read_through`, which
+reads all bytes of one segment. Repairs nothing.
 
 An object without a segment is normal for a while: it is being uploaded, or will be deleted soon. It becomes a finding
 when it is older than the time in which the cluster deletes such objects.
@@ -11,11 +11,13 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass
-from enum import Enum
 from typing import Final
 
 from crc32c import crc32c
+from msgspec.structs import replace
 
+from sprawl.contract.diagnosis import Level, Subject
+from sprawl.contract.tiers import TierFinding, Trouble
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
@@ -31,25 +33,18 @@ from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
 _READ_BYTES: Final = 8 * 1024 * 1024
 
 
-class Trouble(Enum):
-    MISSING = "missing"
-    SIZE = "wrong size"
-    CHECKSUM = "wrong checksum"
-    HOLE = "hole"
-    """Offsets between two segments that neither has."""
-    ORPHANED = "orphaned"
-    TOO_OLD = "too old"
+def finding_in(trouble: Trouble, name: str, key: TopicIdPartition, start: int, end: int, cause: str) -> TierFinding:
+    """Returns a finding about offsets of a partition. Its subject has the topic's id until `named` replaces that."""
+    first, last = (start, end - 1) if start >= 0 else (None, None)
+    subjects = (Subject.partition(str(key[0]), key[1]),)
+    return TierFinding(kind=trouble, subjects=subjects, cause=cause, object=name, first_offset=first, last_offset=last)
 
 
-@dataclass(frozen=True, slots=True)
-class TierFinding:
-    trouble: Trouble
-    object: str
-    partition: TopicIdPartition | None
-    start: int
-    """First offset concerned; -1 if there is none."""
-    end: int
-    what: str
+def named(finding: TierFinding, topics_by_id: Mapping[str, str]) -> TierFinding:
+    if not finding.subjects:
+        return finding
+    subject = replace(finding.subjects[0], name=topics_by_id.get(finding.id.name, finding.id.name))
+    return replace(finding, subjects=(subject,), partition=f"{subject.name}-{subject.part}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +55,7 @@ class TierVerdict:
 
 
 def check_list(backup: Backup, there: Mapping[str, ListedObject], *, orphans_before_ms: int) -> TierVerdict:
-    """`there`: all objects below `topics/`."""
+    """Finds missing, wrong and orphaned objects. `there`: all objects below `topics/`."""
     findings: list[TierFinding] = []
     spoken_of: set[str] = set()
     for partition in backup.tier.values():
@@ -72,20 +67,23 @@ def check_list(backup: Backup, there: Mapping[str, ListedObject], *, orphans_bef
     unknown_objects = [each for key, each in there.items() if key not in spoken_of]
     old = [each for each in unknown_objects if each.modified_ms < orphans_before_ms]
     findings += [
-        TierFinding(Trouble.ORPHANED, each.key, None, -1, -1, f"{each.size} bytes without a segment") for each in old
+        TierFinding(
+            kind=Trouble.ORPHANED, level=Level.WARNING, object=each.key, cause=f"{each.size} bytes without a segment"
+        )
+        for each in old
     ]
     return TierVerdict(tuple(findings), len(unknown_objects) - len(old))
 
 
 def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
-    """An unknown age is no finding, because a cluster of an older version and a second region tell none."""
+    """Finds an overdue backup. An unknown age is no finding, because older versions and second regions tell none."""
     if complete is None or not 0 <= OVERDUE_FACTOR * complete.target_ms < now_ms - complete.until_ms:
         return []
     what = (
         f"a restore may lose the last {duration_text((now_ms - complete.until_ms) / 1000)}. If the cluster runs, "
         "`sprawl-admin cluster doctor` tells why"
     )
-    return [TierFinding(Trouble.TOO_OLD, BACKUP, None, -1, -1, what)]
+    return [TierFinding(kind=Trouble.TOO_OLD, level=Level.WARNING, object=BACKUP, cause=what)]
 
 
 def still_spoken_of(findings: Iterable[TierFinding], backup: Backup) -> tuple[TierFinding, ...]:
@@ -96,7 +94,7 @@ def still_spoken_of(findings: Iterable[TierFinding], backup: Backup) -> tuple[Ti
         for one in each.segments
         for ending in (LOG, MANIFEST)
     }
-    return tuple(each for each in findings if (each.trouble is Trouble.ORPHANED) != (each.object in names))
+    return tuple(each for each in findings if (each.kind is Trouble.ORPHANED) != (each.object in names))
 
 
 def _listed_wrong(
@@ -105,11 +103,11 @@ def _listed_wrong(
     name, offsets = object_name(*key, segment), (segment.base_offset, segment.end_offset)
     found = there.get(name + LOG)
     if found is None:
-        yield TierFinding(Trouble.MISSING, name + LOG, key, *offsets, "its records cannot be read")
+        yield finding_in(Trouble.MISSING, name + LOG, key, *offsets, "its records cannot be read")
     elif found.size != segment.size:
-        yield TierFinding(Trouble.SIZE, name + LOG, key, *offsets, f"{found.size} bytes, not {segment.size}")
+        yield finding_in(Trouble.SIZE, name + LOG, key, *offsets, f"{found.size} bytes, not {segment.size}")
     if name + MANIFEST not in there:
-        yield TierFinding(Trouble.MISSING, name + MANIFEST, key, *offsets, "without it its records cannot be read")
+        yield finding_in(Trouble.MISSING, name + MANIFEST, key, *offsets, "without it its records cannot be read")
 
 
 def _holes(partition: BackedPartition, backup: Backup) -> Iterable[TierFinding]:
@@ -119,7 +117,7 @@ def _holes(partition: BackedPartition, backup: Backup) -> Iterable[TierFinding]:
         base = each.segment.base_offset
         if due is not None and base > due and each is not partition.segments[0]:
             name = object_name(*partition.key, each.segment) + LOG
-            yield TierFinding(Trouble.HOLE, name, partition.key, due, base, "no segment has the offsets before it")
+            yield finding_in(Trouble.HOLE, name, partition.key, due, base, "no segment has the offsets before it")
         due = max(each.end_offset, -1 if due is None else due)
 
 
@@ -140,7 +138,7 @@ async def read_through(
     name, offsets = object_name(*key, segment), (segment.base_offset, segment.end_offset)
 
     def bad(object_: str, what: str) -> TierFinding:
-        return TierFinding(Trouble.CHECKSUM, object_, key, *offsets, what)
+        return finding_in(Trouble.CHECKSUM, object_, key, *offsets, what)
 
     try:
         raw = await store.get(name + MANIFEST)
@@ -150,7 +148,7 @@ async def read_through(
         if manifest.segment.id != segment.id:
             raise BadSegment(f"it is the manifest of segment {manifest.segment.id}")
     except NotFound:
-        return [TierFinding(Trouble.MISSING, name + MANIFEST, key, *offsets, "without it its records cannot be read")]
+        return [finding_in(Trouble.MISSING, name + MANIFEST, key, *offsets, "without it its records cannot be read")]
     except (BadSegment, Corrupt) as problem:
         return [bad(name + MANIFEST, str(problem))]
     size, findings = manifest.chunk_bytes, list[TierFinding]()
@@ -159,12 +157,12 @@ async def read_through(
         try:
             data = await store.get(name + LOG, at, min(step, segment.size - at))
         except NotFound:
-            return [*findings, TierFinding(Trouble.MISSING, name + LOG, key, *offsets, "its records cannot be read")]
+            return [*findings, finding_in(Trouble.MISSING, name + LOG, key, *offsets, "its records cannot be read")]
         except Corrupt as problem:
             return [*findings, bad(name + LOG, str(problem))]
         if len(data) < min(step, segment.size - at):
             what = f"{at + len(data)} bytes, not {segment.size}"
-            return [*findings, TierFinding(Trouble.SIZE, name + LOG, key, *offsets, what)]
+            return [*findings, finding_in(Trouble.SIZE, name + LOG, key, *offsets, what)]
         pieces = [data[begin : begin + size] for begin in range(0, len(data), size)]
         sums = await runtime.in_thread(lambda pieces=pieces: [crc32c(piece) for piece in pieces])  # type: ignore[misc]
         await read(len(data))

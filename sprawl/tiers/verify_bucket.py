@@ -1,6 +1,6 @@
 """Verifies a bucket: its backup, the list of objects, and on request every byte.
 
-In: an object store. Out: a `Report`. Writes nothing. It judges the segments that a restore would use, also those that
+Returns a `BucketReport`, and writes nothing. It judges the segments that a restore would use, also those that
 are newer than the backup. The cluster may run meanwhile: a finding counts only if a second look has it too, because
 segments come and go during the first. A new cluster may upload segments before its first backup, so young objects
 without a backup are no finding.
@@ -15,6 +15,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.contract.tiers import TierFinding, Trouble
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
@@ -25,7 +26,7 @@ from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
-from sprawl.tiers.verify import TierFinding, Trouble, check_age, check_list, read_through, still_spoken_of
+from sprawl.tiers.verify import check_age, check_list, finding_in, named, read_through, still_spoken_of
 
 log = logging.getLogger(__name__)
 
@@ -65,7 +66,7 @@ class JournalsVerdict:
 async def verify(
     store: ObjectStore, runtime: Runtime, *, deep: bool, orphan_seconds: float, progress: Progress
 ) -> BucketReport:
-    """`orphan_seconds`: age from which on an object without a segment is a finding.
+    """Verifies a bucket. `orphan_seconds`: age from which on an object without a segment is a finding.
 
     Raises `BadBackup`, `StoreError`.
     """
@@ -91,14 +92,16 @@ async def verify(
         findings = [
             finding
             for finding in still_spoken_of(findings, newer)
-            if finding in again or finding.trouble is Trouble.CHECKSUM
+            if finding in again or finding.kind is Trouble.CHECKSUM
         ]
-    known = {finding.partition for finding in findings}
+    known = {finding.subjects for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
-    findings += [finding for finding in journals.findings if finding.partition not in known]
+    findings += [finding for finding in journals.findings if finding.subjects not in known]
     findings += check_age(complete, now_ms)
     count = sum(len(partition.segments) for partition in backup.tier.values())
-    findings.sort(key=lambda finding: (finding.trouble.value, finding.object, finding.start))
+    findings.sort(key=lambda finding: (finding.kind, finding.object, finding.first_offset or 0))
+    names = {str(topic.id): topic.name for topic in backup.cluster.topics}
+    findings = [named(finding, names) for finding in findings]
     return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals, age)
 
 
@@ -121,12 +124,12 @@ async def _verify_journals(
         return JournalsVerdict((), records, missing)
     second = await read_restorable(store, await read_backup(store), await list_segments(store), deep=deep)
     findings = [
-        TierFinding(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
+        finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
         for gap in second.gaps
         if (gap.key, gap.loss.start) in before
     ]
-    objects = [problem for problem in second.unreadable if problem in first.unreadable]
-    findings += [TierFinding(Trouble.MISSING, problem.partition(" ")[0], None, -1, -1, problem) for problem in objects]
+    lasting = sorted(first.unreadable.keys() & second.unreadable.keys())
+    findings += [TierFinding(kind=Trouble.MISSING, object=key, cause=second.unreadable[key]) for key in lasting]
     return JournalsVerdict(tuple(findings), records, missing)
 
 
@@ -162,7 +165,7 @@ async def _deep(
         for key, segment in left:
             of_segment = await read_through(store, runtime, key, segment, came)
             findings.extend(
-                finding for finding in of_segment if finding.trouble is Trouble.CHECKSUM
+                finding for finding in of_segment if finding.kind is Trouble.CHECKSUM
             )  # the list has shown all others
 
     workers = [asyncio.create_task(work()) for _ in range(_AT_ONCE)]

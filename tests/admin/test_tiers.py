@@ -137,7 +137,7 @@ def test_a_large_segment_is_read_piece_by_piece_and_the_bad_piece_named(place: P
         sizes.append(size)
 
     found = place.do(lambda store: read_through(store, RealRuntime(), KEY, place.segments[1], came, read_bytes=2000))
-    assert [each.what for each in found] == ["bytes 2000 to 3000 differ from the uploaded ones"]
+    assert [each.cause for each in found] == ["bytes 2000 to 3000 differ from the uploaded ones"]
     assert sum(sizes) == place.segments[1].size
     assert max(sizes) == 2000
 

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.contract.tiers import Trouble
 from sprawl.diskless.catalog import PartitionStanding
 from sprawl.diskless.objects import ROOT, number_in
 from sprawl.diskless.tails import seal
@@ -18,7 +19,6 @@ from sprawl.operations.errors import ClusterRefusedError
 from sprawl.tiers.backups import Backups
 from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.segments import MANIFEST
-from sprawl.tiers.verify import Trouble
 from sprawl.tiers.verify_bucket import BucketReport, verify
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -394,8 +394,8 @@ async def holes(it: TieredWorld) -> list[tuple[int, int]]:
     report = await verified(it)
     assert not report.journals.missing
     assert report.journals.records > 0
-    assert {each.trouble for each in report.findings} <= {Trouble.HOLE}
-    return [(each.start, each.end) for each in report.findings]
+    assert {each.kind for each in report.findings} <= {Trouble.HOLE}
+    return [(each.first_offset, each.last_offset + 1) for each in report.findings]
 
 
 def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted(

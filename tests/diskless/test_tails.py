@@ -83,7 +83,7 @@ def test_no_record_is_lost_silently_with_its_object() -> None:
         for _ in range(2):
             found, damages = await find_left_records(store)
             assert [left.end_offset for (left,) in found.values()] == [2]
-            assert "000000000002 in memory://bucket is missing" in damages[0]
+            assert "000000000002 in memory://bucket is missing" in damages[key_of(JOURNAL, 2)]
             with pytest.raises(BadJournalObject, match="000000000002 in .* is missing"):
                 await seal(store, JOURNAL)
 
@@ -192,7 +192,7 @@ def test_a_damaged_journal_keeps_no_other_from_being_deleted_or_restored() -> No
         await store.put(key_of(JOURNAL, 1), bytes(1000))
         found, damages = await find_left_records(store)
         assert {index: left.end_offset for (_, index), (left,) in found.items()} == {1: 1, 2: 3}
-        assert [key_of(JOURNAL, 1) in each for each in damages] == [True]
+        assert list(damages) == [key_of(JOURNAL, 1)]
 
         await store.put(key_of(JOURNAL, 3), bytes(5))  # smaller than a seal, so that its content must tell
         await swept(store, (), None, bucket.objects[key_of(other, 2)][1].modified_ms + 7_200_000, 3_600_000)
@@ -212,8 +212,8 @@ def test_a_restore_reads_the_records_of_a_journal_and_not_only_its_headers() -> 
             await store.put(key_of(JOURNAL, number), broken)
         found, damages = await find_left_records(store)
         assert [left.end_offset for (left,) in found.values()] == [1]
-        assert [key_of(JOURNAL, 1) in each for each in damages] == [True]
-        assert (await find_left_records(store, deep=False))[1] == []
+        assert list(damages) == [key_of(JOURNAL, 1)]
+        assert (await find_left_records(store, deep=False))[1] == {}
 
     tell(story)
 
@@ -234,7 +234,7 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
         assert await sweep(store, await list_journals(store), (), no_owner, later, 3_600_000) == 1
         assert set(theirs) < set(bucket.names())
         _found, damages = await find_left_records(store)
-        assert ["2-8-bb/start in memory://bucket is no number" in each for each in damages] == [True]
+        assert ["2-8-bb/start in memory://bucket is no number" in each for each in damages.values()] == [True]
 
     tell(story)
 

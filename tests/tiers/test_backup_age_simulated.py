@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
+from sprawl.contract.tiers import Trouble
 from sprawl.reporting.backup import NodeBackup
 from sprawl.tiers.backup_age import ArrivalTimes
-from sprawl.tiers.verify import Trouble
 from sprawl.tiers.verify_bucket import BucketReport, verify
 from tests.tiers.test_restore_simulated import lose_disk_and_restore
 from tests.tiers.world import TieredWorld, tell
@@ -110,7 +110,7 @@ def test_age_grows_while_the_store_is_away_and_is_unknown_to_a_new_leader() -> N
         assert f"{TOPIC}-0" in backup_of(world).unknown
         world.faults.down = False
         report = await verified(world)
-        assert report.age_seconds is None or [finding.trouble for finding in report.findings] == [Trouble.TOO_OLD]
+        assert report.age_seconds is None or [finding.kind for finding in report.findings] == [Trouble.TOO_OLD]
         await world.until(lambda: not backup_of(world).unknown and not backup_of(world).is_overdue)
         await world.stop_producing()
 
@@ -124,7 +124,7 @@ def test_bucket_of_a_dead_cluster_becomes_too_old() -> None:
         assert (await verified(world)).age_seconds < 10, "an idle cluster says that it lacks nothing"
         world.cluster.members[1].crash()
         await asyncio.sleep(30)
-        assert [finding.trouble for finding in (await verified(world)).findings] == [Trouble.TOO_OLD]
+        assert [finding.kind for finding in (await verified(world)).findings] == [Trouble.TOO_OLD]
 
     tell(4, story, settings=TEN_SECONDS)
 

@@ -24,7 +24,7 @@ def ends(chain: list[TierSegment], *uploaded: tuple[TierSegment, int, str], log_
             await store.put(object_name(*KEY, each) + MANIFEST, packed)
         known = backup(chain, LogExtent(KEY, 4, log_start, 20))
         later = await find_later_segments(store, known, await list_segments(store))
-        assert later.damages == []
+        assert later.damages == {}
         return [] if KEY not in later.backup.tier else [each.segment.id for each in later.backup.tier[KEY].segments]
 
     with Simulation(1) as world:
@@ -61,7 +61,7 @@ def test_a_damaged_manifest_is_told() -> None:
         await store.put(key, b"{")
         later = await find_later_segments(store, backup([], None), await list_segments(store))
         assert not later.backup.tier
-        assert [each.partition(" ")[0] for each in later.damages] == [key]
+        assert list(later.damages) == [key]
 
     with Simulation(1) as world:
         runtime = world.driver.runtime

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import math
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
 from sprawl.admin.options import OutputOption, Watch, byte_progress, listed, show
+from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.contract.tiers import BucketSummary, TierFinding
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.tiered import list_tiered
@@ -70,7 +72,11 @@ def tier_verify(
             url,
             lambda store, runtime: verify(store, runtime, deep=deep, orphan_seconds=orphans, progress=progress),
         )
-    show(_summary(url, report), output, "findings")
+    summary = _summary(url, report)
+    if for_people(output):
+        show(summary, output, summary.findings, columns=_cells)
+    else:
+        show(summary, output, flat_rows(report.findings, output, _cells))
     if report.age_seconds is None:
         typer.echo(
             "the age of the backup is unknown: a topic, a leader or a node is new, a node has version 0.3.0 "
@@ -99,34 +105,32 @@ async def _url(session: Session) -> str:
     return url
 
 
-def _summary(url: str, report: BucketReport) -> dict[str, Any]:
+def _summary(url: str, report: BucketReport) -> BucketSummary:
     backup = report.backup
-    names = {topic.id: topic.name for topic in backup.cluster.topics}
+    return BucketSummary(
+        url=url,
+        cluster_id=backup.cluster_id,
+        backup_written=datetime.fromtimestamp(backup.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+        age_seconds=None if report.age_seconds is None else math.ceil(report.age_seconds),
+        topics_without_backup=backup.left_out,
+        segments=report.segments,
+        objects=report.objects,
+        bytes=report.bytes,
+        bytes_read=report.read_bytes,
+        unsettled=report.unsettled,
+        records_in_journals=report.journals.records,
+        lacks_journals=report.journals.missing,
+        healthy=not report.findings,
+        findings=list(report.findings),
+    )
+
+
+def _cells(finding: TierFinding) -> Cells:
     return {
-        "url": url,
-        "cluster_id": backup.cluster_id,
-        "backup_written": datetime.fromtimestamp(backup.time_ms / 1000, UTC).isoformat(timespec="seconds"),
-        "age_seconds": None if report.age_seconds is None else math.ceil(report.age_seconds),
-        "topics_without_backup": backup.left_out,
-        "segments": report.segments,
-        "objects": report.objects,
-        "bytes": report.bytes,
-        "bytes_read": report.read_bytes,
-        "unsettled": report.unsettled,
-        "records_in_journals": report.journals.records,
-        "lacks_journals": report.journals.missing,
-        "healthy": not report.findings,
-        "findings": [
-            {
-                "object": finding.object,
-                "trouble": finding.trouble.value,
-                "partition": None
-                if finding.partition is None
-                else f"{names.get(finding.partition[0], finding.partition[0])}-{finding.partition[1]}",
-                "first_offset": finding.start if finding.start >= 0 else None,
-                "last_offset": finding.end - 1 if finding.start >= 0 else None,
-                "what": finding.what,
-            }
-            for finding in report.findings
-        ],
+        "object": finding.object,
+        "trouble": finding.kind,
+        "partition": finding.partition,
+        "first_offset": finding.first_offset,
+        "last_offset": finding.last_offset,
+        "what": finding.cause,
     }

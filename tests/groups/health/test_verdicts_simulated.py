@@ -39,7 +39,7 @@ TOPICS = {
     "sales": (1, {}),
     "clicks": (2, {}),
     "postings": (1, {}),
-    "photos": (1, {"max.cause.bytes": "100"}),
+    "photos": (1, {"max.message.bytes": "100"}),
 }
 STEP = 5
 CAUSES = {
@@ -289,8 +289,8 @@ def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> N
     assert (verdicts["scoring"].key, verdicts["ledger"].transactional_id) == ("tenant-7", "etl")
     assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy"}
     (refused,) = (alert for alert in alerts.values() if alert.kind == "SprawlProducerRefused")
-    assert refused.text.startswith("photos has refused")
-    assert "max.cause.bytes" in refused.text
+    assert refused.subject.startswith("photos/")
+    assert "max.message.bytes" in refused.text
     assert "tenant-7" not in alerts["scoring/clicks"].text
     losses = {(event["kind"], event["subject"]): event["offsets"][0] for event in events if "offsets" in event}
     skipped = losses["records-skipped", "group indexer"]

@@ -227,10 +227,10 @@ class TiersView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = []
-        for each in await list_tiered(access.session, await access.layout()):
-            offsets = (each[name] for name in ("start", "in_cloud_to", "on_disk_from", "end", "only_in_cloud"))
-            tone = Tone.FAINT if each["in_cloud_to"] is None else Tone.PLAIN
-            rows.append(Row(each["id"], (each["topic"], str(each["partition"]), *offsets), tone))
+        for row in await list_tiered(access.session, await access.layout()):
+            offsets = row.start, row.in_cloud_to, row.on_disk_from, row.end, row.only_in_cloud
+            tone = Tone.FAINT if row.in_cloud_to is None else Tone.PLAIN
+            rows.append(Row(row.id, (row.topic, str(row.partition), *offsets), tone))
         return ViewContent(tuple(rows))
 
     def open(self, row: Row) -> View:

@@ -1,0 +1,60 @@
+"""The cloud tier, as `sprawl-admin tier` lists and verifies it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+
+from msgspec import Struct, field
+
+from sprawl.contract.diagnosis import Diagnosis, Level
+
+
+class TieredOffsets(Struct, frozen=True):
+    """The offsets of a partition in the tier and on the disk. None: unknown."""
+
+    id: str
+    topic: str
+    partition: int
+    start: int | None
+    in_cloud_to: int | None
+    on_disk_from: int | None
+    end: int | None
+    only_in_cloud: int | None
+
+
+class Trouble(StrEnum):
+    MISSING = "missing"
+    SIZE = "wrong size"
+    CHECKSUM = "wrong checksum"
+    HOLE = "hole"
+    """Offsets between two segments that neither has."""
+    ORPHANED = "orphaned"
+    TOO_OLD = "too old"
+
+
+class TierFinding(Diagnosis, frozen=True, kw_only=True):
+    kind: Trouble = field(name="trouble")
+    level: Level = Level.CRITICAL
+    cause: str = field(name="what")
+    object: str
+    partition: str | None = None
+    first_offset: int | None = None
+    last_offset: int | None = None
+
+
+class BucketSummary(Struct, frozen=True):
+    url: str
+    cluster_id: str
+    backup_written: str
+    age_seconds: int | None
+    topics_without_backup: Sequence[str] | None
+    segments: int
+    objects: int
+    bytes: int
+    bytes_read: int
+    unsettled: int
+    records_in_journals: int
+    lacks_journals: bool
+    healthy: bool
+    findings: Sequence[TierFinding]
