@@ -27,13 +27,13 @@ def test_a_node_without_http_is_watched(tmp_path):
         with Load(cluster.bootstrap, "orders", 6):
             until("a producer at node 2", lambda: "rdkafka" in str(clients_of_second()), 120, pause=0.5)
 
-        def steps():
+        def kinds():
             findings = call(first.http_port, "GET", "/v1/doctor?checks=quick")
             return [
-                finding["remedy"] for finding in findings if (finding["check"], finding["subject"]) == ("brokers", "2")
+                finding["kind"] for finding in findings if (finding["check"], finding["subject"]) == ("brokers", "2")
             ]
 
         second.freeze()
-        until("the step for a hung node", lambda: "If its process hangs" in str(steps()), 120, pause=0.5)
+        until("the finding of a hung node", lambda: kinds() == ["broker-silent"], 120, pause=0.5)
         second.kill()
-        until("the step for a stopped node", lambda: "start broker 2" in str(steps()), 120, pause=0.5)
+        until("the finding of a stopped node", lambda: kinds() == ["broker-down"], 120, pause=0.5)

@@ -62,6 +62,6 @@ def test_overdue_or_unknown_age_is_an_alert():
     assert not backup_old(FRESH)
     assert backup_old(replace(FRESH, unknown="it has just started"))
     [alert] = backup_old(overdue)
-    assert "the last 30 minutes of orders-0. Besides, the backup leaves out payments" in alert.text
+    assert all(evidence in alert.cause for evidence in ("30 minutes", "orders-0", "payments"))
     worst = diagnose(replace(WELL, backup=backup_row({1: asdict(overdue)}, [1], [], [])))[0]
     assert (worst.check, worst.level) == ("backup", Level.WARNING)
