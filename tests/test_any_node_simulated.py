@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from sprawl.any_node.relay import NodeRelays
+from sprawl.contract.calls import NodeCall, NoQuery
 from sprawl.node import records_feature
 from sprawl.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
@@ -116,7 +117,7 @@ def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], firs
 @pytest.fixture(params=["relay", "older nodes"])
 def any_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "older nodes":
-        monkeypatch.setattr(records_feature, "RELAY", "another name")
+        monkeypatch.setattr(records_feature, "RELAY", NodeCall[NoQuery, None]("another name"))
 
 
 @pytest.fixture

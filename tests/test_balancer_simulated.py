@@ -8,8 +8,9 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import numpy as np
+from msgspec import to_builtins
 
-from sprawl.handlers.forwarder import ask_controller
+from sprawl.calls.node_calls import CallUser
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.quorum.image import MetadataImage
@@ -89,8 +90,10 @@ class Story:
         other = next(each for each in self.cluster.up if each is not self.controller)
         assert other.node is not None
         assert other.node.services is not None
-        link = other.node.services.metadata.controller_client
-        return await other.machine.run(ask_controller(link, ANONYMOUS, "", "balancer", order=order, **given))
+        calls = other.node.services.metadata.calls
+        call = calls.served[f"balancer {order}"]
+        query = call.parse_query(given)
+        return to_builtins(await other.machine.run(calls.ask_controller(call, query, CallUser(ANONYMOUS))))
 
 
 def tell(story: Callable[[Story], Coroutine[Any, Any, None]], **settings: str) -> None:

@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 import numpy as np
 
+from sprawl.contract.balancer import RowLimit
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.load.hottest import ForecastQueries
@@ -91,12 +92,12 @@ async def shown(cluster: SimulatedCluster) -> tuple[str, int, list[int]]:
     """Returns the busiest partition as the HTTP API shows it."""
     node = cluster.members[controller(cluster)].node
     assert node is not None and node.services is not None
-    told = await ForecastQueries(node.services.balancer.load_monitor, node.services.image, AllowAll()).do(
-        ANONYMOUS, {"limit": 1}
+    told = await ForecastQueries(node.services.balancer.load_monitor, node.services.image, AllowAll()).forecast(
+        ANONYMOUS, RowLimit(1)
     )
-    (row,) = told["partitions"]
-    assert (told["foreseen_by"], told["minutes"], row["cpu"]) == ("now", [5, 15, 30], None)
-    return row["topic"], row["partition"], row["median"]
+    (row,) = told.partitions
+    assert (told.foreseen_by, told.minutes, row.cpu) == ("now", [5, 15, 30], None)
+    return row.topic, row.partition, row.median
 
 
 async def behind(cluster: SimulatedCluster) -> float:

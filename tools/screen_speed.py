@@ -72,11 +72,11 @@ async def fill(bootstrap: str, topics: int = TOPICS, partitions: int = PARTITION
         await session.close()
 
 
-def _commits(number: int) -> list[dict[str, object]]:
+def _commits(number: int) -> dict[tuple[str, int], int]:
     """Returns the offsets of a group that reads ten partitions of one topic."""
     first = number % 10 * 10
     topic = f"orders-{number % TOPICS:03d}"
-    return [{"topic": topic, "partition": at, "target": 0} for at in range(first, first + 10)]
+    return {(topic, partition): 0 for partition in range(first, first + 10)}
 
 
 class Opening(NamedTuple):

@@ -75,7 +75,7 @@ def bootstrap(one_kafka: KafkaServer) -> Iterator[str]:
 async def prepared(session: Session) -> None:
     for name in NAMES:
         await create_topic(session, NewTopic(name, 1, 1, {}))
-        await seek(session, name, [{"topic": name, "partition": 0, "target": 0}])
+        await seek(session, name, {(name, 0): 0})
     await create_acls(session, RULES)
 
 

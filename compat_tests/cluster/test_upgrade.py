@@ -24,7 +24,7 @@ VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0"}
 
 def versions(cluster: Cluster) -> list[str]:
     brokers = run(Target(tuple(cluster.bootstrap.split(",")), 30.0), list_broker_versions)
-    return [broker["version"] for broker in brokers]
+    return [broker.version for broker in brokers]
 
 
 def until_in_sync(cluster: Cluster) -> None:

@@ -16,6 +16,7 @@ from uuid import UUID
 
 import msgspec
 import pytest
+from msgspec import to_builtins
 
 from compat_tests import brokers
 from sprawl.contract.events import ClusterEvent
@@ -806,7 +807,7 @@ def test_the_load_names_costly_clients_and_unknown_brokers(page: Browser) -> Non
     cluster = PretendedCluster()
     known, *_ = cluster.ask("/v1/load")
     known["clients"][0]["client_id"] = HOSTILE
-    cluster.answers["/v1/load"] = lambda: [known, load_row(2, None, is_silent=True)]
+    cluster.answers["/v1/load"] = lambda: [known, to_builtins(load_row(2, "does not answer"))]
     with served(cluster) as url:
         page.open(f"{url}/console/#/brokers")
         page.shows("46%", "7.4 ms", HOSTILE, "1.2 KB", "Broker 2 does not answer")

@@ -21,6 +21,7 @@ import msgspec
 from sprawl import __version__
 from sprawl.admin.http_api import address_at, read_page
 from sprawl.admin.session import Session, Target
+from sprawl.contract.brokers import BrokerRow
 from sprawl.contract.diagnosis import Finding
 from sprawl.contract.events import ListedEvent
 from sprawl.operations.configs import describe_settings, topic_settings
@@ -182,10 +183,10 @@ class BundleContents:
         self._bundle.add(name, found)
         return found
 
-    async def _node(self, broker: dict[str, Any]) -> None:
-        number, session = broker["id"], self._session
+    async def _node(self, broker: BrokerRow) -> None:
+        number, session = broker.id, self._session
         folder = f"nodes/{number}"
-        if broker["state"] != "active":
+        if not broker.is_active:
             self._bundle.miss(f"{folder}/", f"broker {number} is not active: nothing was read from it")
             return
         if await self._file(f"{folder}/apis.json", lambda: _apis(session, number)) is None:

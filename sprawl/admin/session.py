@@ -21,6 +21,7 @@ from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, reques
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.contract.alerts import Alert
+from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.listings import registered_brokers
@@ -213,22 +214,20 @@ class Session:
             return None
         return await self.http("GET", "/v1/alerts?of=cluster", answer=list[Alert])
 
-    async def loads(self) -> list[dict[str, Any]] | None:
+    async def loads(self) -> list[LoadRow] | None:
         """Returns None if no broker serves HTTP. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
-        loads: list[dict[str, Any]] = await self.http("GET", "/v1/load")
-        return loads
+        return await self.http("GET", "/v1/load", answer=list[LoadRow])
 
-    async def backup(self) -> dict[str, Any] | None:
+    async def backup(self) -> ClusterBackup | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
         try:
-            backup: dict[str, Any] = await self.http("GET", "/v1/backup")
+            return await self.http("GET", "/v1/backup", answer=ClusterBackup)
         except OlderNodeError:
             return None
-        return backup
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""

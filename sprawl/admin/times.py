@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from typing import Any, Final
+from typing import Final
+
+from sprawl.contract.deliveries import DeliveryCount
+from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 
 _LAST_MS: Final = 253_402_128_000_000
 """30 December 9999. `datetime` has no later times in all zones. Records have, if their producer counts microseconds."""
@@ -52,61 +55,47 @@ MINUTES: Final = 60
 _SLOTS: Final = 30
 
 
-def change(rebalance: Mapping[str, Any]) -> str:
+def change(rebalance: Rebalance) -> str:
     """`+orders-1@10.0.0.7 -orders-2@10.0.0.8 and 3 more`; `as before` where the same members came again."""
-    told = [f"+{_name(who)}" for who in rebalance["who_joined"]] + [f"-{_name(who)}" for who in rebalance["who_left"]]
-    unnamed = rebalance["joined"] + rebalance["left"] - len(told)
-    return " ".join(told) + (f" and {unnamed} more" if unnamed else "") or "as before"
+    names = [f"+{_name(who)}" for who in rebalance.who_joined] + [f"-{_name(who)}" for who in rebalance.who_left]
+    unnamed = rebalance.joined + rebalance.left - len(names)
+    return " ".join(names) + (f" and {unnamed} more" if unnamed else "") or "as before"
 
 
-def stood_still(rebalances: Sequence[Mapping[str, Any]], now_ms: int) -> list[float]:
+def stood_still(rebalances: Sequence[Rebalance], now_ms: int) -> list[float]:
     """Returns the milliseconds without consumption in each part of the last hour, the latest last."""
     slot = MINUTES * 60_000 / _SLOTS
     first = now_ms - MINUTES * 60_000
-    found = [0.0] * _SLOTS
-    for each in rebalances:
-        began = each["began"]
-        ended = now_ms if each["outcome"] == "under way" else began + (each["took_ms"] or 0)
+    pauses = [0.0] * _SLOTS
+    for rebalance in rebalances:
+        began = rebalance.began_ms
+        ended = now_ms if rebalance.outcome is RebalanceOutcome.UNDER_WAY else began + (rebalance.took_ms or 0)
         for at in range(_SLOTS):
             begins = first + at * slot
-            found[at] += max(0.0, min(ended, begins + slot) - max(began, begins))
-    return found
+            pauses[at] += max(0.0, min(ended, begins + slot) - max(began, begins))
+    return pauses
 
 
-def summary(rebalances: Sequence[Mapping[str, Any]], now_ms: int) -> str:
+def summary(rebalances: Sequence[Rebalance], now_ms: int) -> str:
     """Summarises the number of rebalances, their total time, and the last one."""
     if not rebalances:
         return "none that is known"
     last = rebalances[-1]
-    recent = sum(each["began"] >= now_ms - MINUTES * 60_000 for each in rebalances)
-    took = "" if last["took_ms"] is None else f", {lasted(last['took_ms'])}"
-    what = "under way since" if last["outcome"] == "under way" else "last"
-    return f"{recent} in the last hour; {what} {local(last['began'])}{took}: {change(last)}"
+    recent = sum(rebalance.began_ms >= now_ms - MINUTES * 60_000 for rebalance in rebalances)
+    took = "" if last.took_ms is None else f", {lasted(last.took_ms)}"
+    what = "under way since" if last.outcome is RebalanceOutcome.UNDER_WAY else "last"
+    return f"{recent} in the last hour; {what} {local(last.began_ms)}{took}: {change(last)}"
 
 
-def _name(who: Mapping[str, str]) -> str:
-    return f"{who['client_id']}@{who['host'].lstrip('/')}"
+def _name(member: RebalanceMember) -> str:
+    return f"{member.client_id}@{member.host.lstrip('/')}"
 
 
-def counts_text(deliveries: Iterable[Mapping[str, Any]]) -> str:
+def counts_text(deliveries: Iterable[DeliveryCount]) -> str:
     """Returns `10 x 1, 2 x 3`: ten records were delivered once, two of them three times."""
-    return ", ".join(f"{each['records']} x {each['count']}" for each in deliveries)
+    return ", ".join(f"{delivery.records} x {delivery.count}" for delivery in deliveries)
 
 
 def age_text(lock_seconds: float | None) -> str | None:
     """Returns the age of a lock, or None if no record is locked."""
     return None if lock_seconds is None else lasted(round(lock_seconds * 1000))
-
-
-def waiting_row(each: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns a row for a record of a share group that waits, as the HTTP API describes it."""
-    pause = age_text(each["pause_seconds"])
-    reason = f"pauses for {pause} after {each['deliveries']} {'delivery' if each['deliveries'] == 1 else 'deliveries'}"
-    if each["behind"] is not None:
-        reason = f"waits for offset {each['behind']}: "
-        if each["member"] is not None:
-            reason += f"consumer {each['member']} has had it for {age_text(each['held_seconds'])}"
-        else:
-            reason += "no consumer has it" if pause is None else f"pauses for {pause}"
-    place = {"topic": each["topic"], "partition": each["partition"], "offset": each["offset"]}
-    return {**place, "key": "-" if each["key"] is None else each["key"], "reason": reason}

@@ -323,13 +323,9 @@ async def commit_offsets(
     done = []
     for group, known in offsets.items():
         present = (await committed(cluster, await cluster.coordinator(group), [group])).get(group, {})
-        rows = [
-            {"topic": places[old][0], "partition": places[old][1], "target": offset}
-            for old, offset in known.items()
-            if old in places and places[old] not in present
-        ]
-        if rows and execute:
-            await seek(cluster, group, rows)
-        if rows:
+        new = {places[old]: offset for old, offset in known.items() if old in places and places[old] not in present}
+        if new and execute:
+            await seek(cluster, group, new)
+        if new:
             done.append(group)
     return done

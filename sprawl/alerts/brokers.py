@@ -1,20 +1,27 @@
 """Alerts about brokers and the metadata quorum."""
 
 from __future__ import annotations
+
 from collections.abc import Sequence
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
 from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
 from sprawl.runtime.durations import duration_text
+
 _NO_CONTROLLER_SECONDS: Final = 10.0
 
-@AlertKind("SprawlBrokerLost", Level.CRITICAL, after=120, expr='sum(kafka_controller_kafkacontroller_fencedbrokercount) > 0', summary='$value brokers have stopped or cannot reach the controller: start them', check=DoctorCheck.BROKERS)
+
+@AlertKind(
+    "SprawlBrokerLost",
+    Level.CRITICAL,
+    after=120,
+    expr="sum(kafka_controller_kafkacontroller_fencedbrokercount) > 0",
+    summary="$value brokers have stopped or cannot reach the controller: start them",
+    check=DoctorCheck.BROKERS,
+)
 def broker_lost(watch: WatchedNode) -> Conditions:
     """A broker has stopped, hangs, or lost its network. Other replicas lead its partitions. See [a node
     died](operations.md#a-node-died)."""
@@ -23,7 +30,15 @@ def broker_lost(watch: WatchedNode) -> Conditions:
         step = "end its process if it hangs and start it, or remove it for good"
         yield ActiveCondition(Subject.broker(broker), broker, cause, step, f"sprawl-admin broker unregister {broker}")
 
-@AlertKind("SprawlQuorumAtRisk", Level.WARNING, after=60, expr='sprawl_quorum_margin <= 0 and sprawl_quorum_voters > 1', summary='the metadata quorum cannot survive the failure of another voter: start the voters that are down', check=DoctorCheck.CONTROLLER)
+
+@AlertKind(
+    "SprawlQuorumAtRisk",
+    Level.WARNING,
+    after=60,
+    expr="sprawl_quorum_margin <= 0 and sprawl_quorum_voters > 1",
+    summary="the metadata quorum cannot survive the failure of another voter: start the voters that are down",
+    check=DoctorCheck.CONTROLLER,
+)
 def quorum_at_risk(watch: WatchedNode) -> Conditions:
     """If one more voter of the metadata quorum fails, the cluster cannot elect leaders or create topics. Clients can
     still write and read.
@@ -40,7 +55,15 @@ def quorum_at_risk(watch: WatchedNode) -> Conditions:
         cause = f"metadata quorum of {voters}: {'no voter may fail' if margin == 0 else 'too few voters are up'}"
         yield ActiveCondition(WHOLE_CLUSTER, margin, cause, "start the voters that are down")
 
-@AlertKind("SprawlNoController", Level.CRITICAL, after=60, expr='sum(kafka_controller_kafkacontroller_activecontrollercount) < 1', summary='no node is the active controller, so metadata cannot change: start voters until a majority runs', check=DoctorCheck.CONTROLLER)
+
+@AlertKind(
+    "SprawlNoController",
+    Level.CRITICAL,
+    after=60,
+    expr="sum(kafka_controller_kafkacontroller_activecontrollercount) < 1",
+    summary="no node is the active controller, so metadata cannot change: start voters until a majority runs",
+    check=DoctorCheck.CONTROLLER,
+)
 def no_controller(watch: WatchedNode) -> Conditions:
     """This node has not reached an active controller for more than a minute.
 
@@ -61,14 +84,27 @@ def no_controller(watch: WatchedNode) -> Conditions:
         step = "start the only voter. If it is this node, check its disk or, without one, its object store"
     yield ActiveCondition(THIS_NODE, seconds, cause, step)
 
-@AlertKind("SprawlNotStarted", Level.CRITICAL, after=300, expr='sprawl_starting > 0', summary='$instance does not finish its start: its page /readyz says what it waits for')
+
+@AlertKind(
+    "SprawlNotStarted",
+    Level.CRITICAL,
+    after=300,
+    expr="sprawl_starting > 0",
+    summary="$instance does not finish its start: its page /readyz says what it waits for",
+)
 def not_started(watch: WatchedNode) -> Conditions:
     """The alert, the node's log and its page `/readyz` say what the starting node waits for, and what to do. After a
     crash, a node with much data may need minutes to read its logs."""
     if watch.start_step:
         yield ActiveCondition(THIS_NODE, 1, f"this node does not serve clients yet: {watch.start_step}")
 
-@AlertKind("SprawlNetworkCut", Level.CRITICAL, expr='sprawl_broker_cut_off > 0', summary='Broker $broker cannot exchange data with other brokers: check firewalls, routes and the MTU')
+
+@AlertKind(
+    "SprawlNetworkCut",
+    Level.CRITICAL,
+    expr="sprawl_broker_cut_off > 0",
+    summary="Broker $broker cannot exchange data with other brokers: check firewalls, routes and the MTU",
+)
 def network_cut(watch: WatchedNode) -> Conditions:
     """Two brokers both reach the controller, but not each other, or large packets between them are lost. One of them
     has given up its leaderships, and partitions may have fewer in-sync replicas. A restart does not help. Check
@@ -81,7 +117,15 @@ def network_cut(watch: WatchedNode) -> Conditions:
         step = "check firewalls, routes and the MTU between their machines"
         yield ActiveCondition(Subject.broker(broker), broker, cause, step)
 
-@AlertKind("SprawlClockWrong", Level.CRITICAL, after=30, expr='sprawl_clock_in_doubt > 0', summary='the clock of $instance differs from those of the other nodes: set it, and let NTP keep it', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlClockWrong",
+    Level.CRITICAL,
+    after=30,
+    expr="sprawl_clock_in_doubt > 0",
+    summary="the clock of $instance differs from those of the other nodes: set it, and let NTP keep it",
+    wording="{cause}; {step}{run}",
+)
 def clock_wrong(watch: WatchedNode) -> Conditions:
     """The node's clock differs from those of most other nodes by more than a minute. Set it, for example with
     `chronyc makestep`, and let NTP keep it. Until then this node deletes no records by age, and other replicas lead
@@ -112,6 +156,7 @@ def clock_wrong(watch: WatchedNode) -> Conditions:
         )
     yield ActiveCondition(THIS_NODE, (ahead or 0) / 1000, cause, step)
 
+
 @AlertKind("SprawlNodeUnwatched", Level.WARNING, expr=None)
 def node_unwatched(watch: WatchedNode) -> Conditions:
     """A node older than version 0.2.0 checks no alerts, because it runs without `--http` and without a webhook.
@@ -119,9 +164,11 @@ def node_unwatched(watch: WatchedNode) -> Conditions:
     starts with `--http`."""
     return ()  # the node that lists alerts raises it for another node
 
+
 def unwatched_alert(node: int) -> Alert:
     cause = "this node checks no alerts, so a full disk would go unnoticed"
     return node_unwatched.kind.alert(node, ActiveCondition(THIS_NODE, 1, cause, "upgrade it, or start it with --http"))
+
 
 def one_of(brokers: Sequence[int]) -> str:
     return f"broker {brokers[0]}" if len(brokers) == 1 else f"one of the brokers {', '.join(map(str, brokers))}"

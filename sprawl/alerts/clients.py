@@ -1,20 +1,25 @@
 """Alerts about clients and listeners."""
 
 from __future__ import annotations
-from collections.abc import Sequence
+
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import THIS_NODE, Level, Subject, SubjectType
 from sprawl.reporting.alerts import ActiveCondition
 from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
 from sprawl.runtime.durations import duration_text
+
 _CERTIFICATE_DAYS: Final = 14
 
-@AlertKind("SprawlCertificateExpiring", Level.WARNING, after=60, expr=f'sprawl_certificate_expiry_seconds < {_CERTIFICATE_DAYS} * 86400', summary='the certificate of listener $listener on $instance expires in less than two weeks: replace its file')
+
+@AlertKind(
+    "SprawlCertificateExpiring",
+    Level.WARNING,
+    after=60,
+    expr=f"sprawl_certificate_expiry_seconds < {_CERTIFICATE_DAYS} * 86400",
+    summary="the certificate of listener $listener on $instance expires in less than two weeks: replace its file",
+)
 def certificate_expiring(watch: WatchedNode) -> Conditions:
     """The certificate of a listener expires in less than two weeks. Clients will then refuse it. Replace the file in
     `ssl.keystore.location`. The node reads it within ten seconds without a restart, and logs the new expiry date
@@ -26,8 +31,15 @@ def certificate_expiring(watch: WatchedNode) -> Conditions:
             step = "replace its file, without a restart"
             yield ActiveCondition(Subject(SubjectType.LISTENER, listener), days, cause, step)
 
-@AlertKind("SprawlCertificateRefused", Level.WARNING, after=60, expr='sprawl_certificate_refused > 0', summary='listener $listener on $instance keeps its certificate, because it cannot use the new one: see `sprawl '
-'status`')
+
+@AlertKind(
+    "SprawlCertificateRefused",
+    Level.WARNING,
+    after=60,
+    expr="sprawl_certificate_refused > 0",
+    summary="listener $listener on $instance keeps its certificate, because it cannot use the new one: see `sprawl "
+    "status`",
+)
 def certificate_refused(watch: WatchedNode) -> Conditions:
     """The file of a listener's certificate has changed, but clients would fail with the new one. The node keeps the
     present one. `sprawl status` tells the [reason](security.md#certificates). Correct the file."""
@@ -35,8 +47,16 @@ def certificate_refused(watch: WatchedNode) -> Conditions:
         cause = f"listener {listener} keeps its certificate and refuses the new one: {problem}"
         yield ActiveCondition(Subject(SubjectType.LISTENER, listener), 1, cause)
 
-@AlertKind("SprawlConnectionsFull", Level.CRITICAL, after=10, expr='sprawl_connections_waiting > 0', summary='$value clients wait for a connection to $instance: raise max.connections or the limit of open files, or '
-'close connections', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlConnectionsFull",
+    Level.CRITICAL,
+    after=10,
+    expr="sprawl_connections_waiting > 0",
+    summary="$value clients wait for a connection to $instance: raise max.connections or the limit of open files, or "
+    "close connections",
+    wording="{cause}; {step}{run}",
+)
 def connections_full(watch: WatchedNode) -> Conditions:
     """New clients are connected, but get no answer until others disconnect. The alert names the limit:
     `max.connections`, that of one listener, or half of the open files that the system allows. Find the hosts with
@@ -45,8 +65,15 @@ def connections_full(watch: WatchedNode) -> Conditions:
     if cause := watch.services.listeners.admission.full:
         yield ActiveCondition(THIS_NODE, 1, cause, "raise it, or close connections")
 
-@AlertKind("SprawlClientThrottled", Level.WARNING, after=300, expr='rate(sprawl_quota_throttle_seconds_total[5m]) > 0.05', summary='client $client_id of user $user is over its quota $quota on $instance: raise the quota, or let the client'
-' use less')
+
+@AlertKind(
+    "SprawlClientThrottled",
+    Level.WARNING,
+    after=300,
+    expr="rate(sprawl_quota_throttle_seconds_total[5m]) > 0.05",
+    summary="client $client_id of user $user is over its quota $quota on $instance: raise the quota, or let the client"
+    " use less",
+)
 def client_throttled(watch: WatchedNode) -> Conditions:
     """A client has been over its quota for five minutes, so the node makes it wait. If the client needs more, raise
     its quota:
@@ -61,13 +88,27 @@ def client_throttled(watch: WatchedNode) -> Conditions:
         cause = f"{client} is used up for {duration_text(seconds)}, and the client waits"
         yield ActiveCondition(Subject(SubjectType.CLIENT, client), seconds, cause, "raise it, or use less")
 
-@AlertKind("SprawlProducerRefused", Level.WARNING, expr='sprawl_harmful_clients{harm="refused"} > 0', summary='$instance keeps refusing the records of a producer: sprawl-admin alert list names the client', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlProducerRefused",
+    Level.WARNING,
+    expr='sprawl_harmful_clients{harm="refused"} > 0',
+    summary="$instance keeps refusing the records of a producer: sprawl-admin alert list names the client",
+    wording="{cause}; {step}{run}",
+)
 def producer_refused(watch: WatchedNode) -> Conditions:
     """A topic keeps refusing the records of a client, and a retry does not help. The alert names the client, the
     error and the setting. The records are lost unless the application keeps them."""
     return watch.harm[HarmKind.REFUSED]
 
-@AlertKind("SprawlProducerChurn", Level.WARNING, expr='sprawl_harmful_clients{harm="producers"} > 0', summary='a client of $instance makes new producers all the time: sprawl-admin alert list names the client', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlProducerChurn",
+    Level.WARNING,
+    expr='sprawl_harmful_clients{harm="producers"} > 0',
+    summary="a client of $instance makes new producers all the time: sprawl-admin alert list names the client",
+    wording="{cause}; {step}{run}",
+)
 def producer_churn(watch: WatchedNode) -> Conditions:
     """A user on one host has made 600 new producers in five minutes, probably one for each record. Let the
     application keep one producer. Meanwhile each partition forgets all but 1,000 of these producers after ten
@@ -75,12 +116,26 @@ def producer_churn(watch: WatchedNode) -> Conditions:
     forgotten one twice."""
     return watch.harm[HarmKind.PRODUCERS]
 
-@AlertKind("SprawlConnectionChurn", Level.WARNING, expr='sprawl_harmful_clients{harm="connections"} > 0', summary='a client of $instance connects anew all the time: sprawl-admin alert list names the client', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlConnectionChurn",
+    Level.WARNING,
+    expr='sprawl_harmful_clients{harm="connections"} > 0',
+    summary="a client of $instance connects anew all the time: sprawl-admin alert list names the client",
+    wording="{cause}; {step}{run}",
+)
 def connection_churn(watch: WatchedNode) -> Conditions:
     """A user on one host has opened and closed 600 connections in five minutes. Let the application keep its client."""
     return watch.harm[HarmKind.CONNECTIONS]
 
-@AlertKind("SprawlClientCertificateExpiring", Level.WARNING, expr='sprawl_harmful_clients{harm="certificate"} > 0', summary='the certificate of a client of $instance expires soon: sprawl-admin alert list names the client', wording="{cause}; {step}{run}")
+
+@AlertKind(
+    "SprawlClientCertificateExpiring",
+    Level.WARNING,
+    expr='sprawl_harmful_clients{harm="certificate"} > 0',
+    summary="the certificate of a client of $instance expires soon: sprawl-admin alert list names the client",
+    wording="{cause}; {step}{run}",
+)
 def client_certificate_expiring(watch: WatchedNode) -> Conditions:
     """The certificate of a client expires within 14 days, and is in the last fifth of its life. Renew it. The alert
     ends when the client connects with the new one, or a day after it was last seen."""

@@ -1,31 +1,43 @@
 """Alerts about disks."""
 
 from __future__ import annotations
-from collections.abc import Sequence
+
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import THIS_NODE, DoctorCheck, Level, Subject
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
 from sprawl.reporting.slow_disk import sync_time_text
-from sprawl.runtime.durations import duration_text
+
 _LEAST_FREE_PART: Final = 0.05
 _FILLING_DAYS: Final = 3
 _SLOW_SYNC_SECONDS: Final = 0.25
 
-@AlertKind("SprawlDiskFull", Level.CRITICAL, expr='sprawl_disk_full > 0', summary='the disk of $instance is full, and writes are refused: trim topics, shorten their retention, or enlarge '
-'the disk', check=DoctorCheck.DISK)
+
+@AlertKind(
+    "SprawlDiskFull",
+    Level.CRITICAL,
+    expr="sprawl_disk_full > 0",
+    summary="the disk of $instance is full, and writes are refused: trim topics, shorten their retention, or enlarge "
+    "the disk",
+    check=DoctorCheck.DISK,
+)
 def disk_full(watch: WatchedNode) -> Conditions:
     """The disk is full, and the node refuses writes. [Make room](operations.md#a-disk-is-full)."""
     if watch.services.logs.full:
         step = "trim topics, shorten their retention, or enlarge the disk"
         yield ActiveCondition(THIS_NODE, watch.free_bytes() or 0, "the disk is full, and writes are refused", step)
 
-@AlertKind("SprawlDiskNearlyFull", Level.WARNING, after=60, expr=f'sprawl_disk_free_bytes < {_LEAST_FREE_PART} * sprawl_disk_total_bytes', summary='{{ $value | humanize1024 }}B are free on the disk of $instance: free or add disk space before writes are '
-'refused', check=DoctorCheck.DISK)
+
+@AlertKind(
+    "SprawlDiskNearlyFull",
+    Level.WARNING,
+    after=60,
+    expr=f"sprawl_disk_free_bytes < {_LEAST_FREE_PART} * sprawl_disk_total_bytes",
+    summary="{{ $value | humanize1024 }}B are free on the disk of $instance: free or add disk space before writes are "
+    "refused",
+    check=DoctorCheck.DISK,
+)
 def disk_nearly_full(watch: WatchedNode) -> Conditions:
     """Less than 5 % of the disk is free. [Make room](operations.md#a-disk-is-full) before the node refuses writes."""
     free, total = watch.free_bytes(), watch.total_bytes()
@@ -33,10 +45,17 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
         step = "free or add disk space before writes are refused"
         yield ActiveCondition(THIS_NODE, free / total, f"{free / total:.1%} of the disk is free", step)
 
-@AlertKind("SprawlDiskFilling", Level.WARNING, after=600, expr=f'predict_linear(sprawl_disk_free_bytes[6h], {_FILLING_DAYS} * 86400) < 0 and '
-f'predict_linear(sprawl_disk_free_bytes[1h], {_FILLING_DAYS} * 86400) < 0 and sprawl_disk_free_bytes offset'
-' 3h', summary='the disk of $instance will be full in less than three days at the rate of the last hours: free or add '
-'disk space')
+
+@AlertKind(
+    "SprawlDiskFilling",
+    Level.WARNING,
+    after=600,
+    expr=f"predict_linear(sprawl_disk_free_bytes[6h], {_FILLING_DAYS} * 86400) < 0 and "
+    f"predict_linear(sprawl_disk_free_bytes[1h], {_FILLING_DAYS} * 86400) < 0 and sprawl_disk_free_bytes offset"
+    " 3h",
+    summary="the disk of $instance will be full in less than three days at the rate of the last hours: free or add "
+    "disk space",
+)
 def disk_filling(watch: WatchedNode) -> Conditions:
     """At the rate of the last hours, the disk will be full in less than three days. [Make
     room](operations.md#a-disk-is-full)."""
@@ -45,7 +64,14 @@ def disk_filling(watch: WatchedNode) -> Conditions:
         cause = f"disk full in {days:.1f} days at the rate of the last hours"
         yield ActiveCondition(THIS_NODE, days, cause, "free or add disk space")
 
-@AlertKind("SprawlDiskSlow", Level.WARNING, expr='sprawl_disk_slow > 0', summary='the disk of broker $broker is far slower than the others: check it, and replace it if it stays slow', check=DoctorCheck.DISK)
+
+@AlertKind(
+    "SprawlDiskSlow",
+    Level.WARNING,
+    expr="sprawl_disk_slow > 0",
+    summary="the disk of broker $broker is far slower than the others: check it, and replace it if it stays slow",
+    check=DoctorCheck.DISK,
+)
 def disk_slow(watch: WatchedNode) -> Conditions:
     """One broker's disk hangs, or syncs far more slowly than the others. The text has the times of all. The broker
     has [stepped aside](cluster.md#failures), so its partitions have one replica less in sync. Check the disk with
@@ -61,7 +87,14 @@ def disk_slow(watch: WatchedNode) -> Conditions:
         step = f"check the disk of broker {disk.node}, and replace it if it stays slow"
         yield ActiveCondition(Subject.broker(disk.node), seconds, f"{disk.times_text()}. {state}", step)
 
-@AlertKind("SprawlSyncsSlow", Level.WARNING, after=60, expr=f'sprawl_disk_sync_seconds >= {_SLOW_SYNC_SECONDS}', summary='syncs on the disk of $instance are slow, and producers wait for them: check the disk and its load')
+
+@AlertKind(
+    "SprawlSyncsSlow",
+    Level.WARNING,
+    after=60,
+    expr=f"sprawl_disk_sync_seconds >= {_SLOW_SYNC_SECONDS}",
+    summary="syncs on the disk of $instance are slow, and producers wait for them: check the disk and its load",
+)
 def syncs_slow(watch: WatchedNode) -> Conditions:
     """Syncs on this node take 250 ms or more, and producers wait for them. The node cannot step aside, because it is
     alone or most other disks are slow too. Check the disk and its limits on IOPS and throughput."""

@@ -1,21 +1,31 @@
 """Alerts about consumer groups."""
 
 from __future__ import annotations
+
 from collections.abc import Sequence
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
+from sprawl.contract.diagnosis import DoctorCheck, Level, Subject
 from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
-from sprawl.runtime.durations import duration_text
-_GROWING: Final = (VerdictKind.HOT_KEY, VerdictKind.HOT_PARTITION, VerdictKind.SLOW_MEMBER, VerdictKind.TOO_FEW_CONSUMERS, VerdictKind.TOO_SLOW)
-_STUCK: Final = (VerdictKind.OPEN_TRANSACTION, VerdictKind.SLOW_POLL, VerdictKind.CRASH_LOOP, VerdictKind.STALLED_PARTITION)
+
+_GROWING: Final = (
+    VerdictKind.HOT_KEY,
+    VerdictKind.HOT_PARTITION,
+    VerdictKind.SLOW_MEMBER,
+    VerdictKind.TOO_FEW_CONSUMERS,
+    VerdictKind.TOO_SLOW,
+)
+_STUCK: Final = (
+    VerdictKind.OPEN_TRANSACTION,
+    VerdictKind.SLOW_POLL,
+    VerdictKind.CRASH_LOOP,
+    VerdictKind.STALLED_PARTITION,
+)
 _EXPIRING: Final = (VerdictKind.ABOUT_TO_LOSE,)
 _LOST: Final = (VerdictKind.LOST, VerdictKind.SKIPPED)
+
 
 def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKind:
     """Returns an alert that fires at once, because `sprawl.groups.health` has waited for evidence."""
@@ -28,6 +38,7 @@ def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKi
         wording="{cause}; {step}{run}",
     )
 
+
 def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
     """Yields the warnings of these kinds. Logs and webhooks get no keys, because keys are users' data."""
     for verdict in watch.health.warnings():
@@ -36,11 +47,13 @@ def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
             subject = Subject.group(verdict.group, verdict.topic)
             yield ActiveCondition(subject, verdict.behind_seconds, cause, verdict.step, verdict.command)
 
+
 @_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
 def lag_growing(watch: WatchedNode) -> Conditions:
     """A group is more than a minute behind, and its lag has grown for five minutes, or for three with a hot key.
     [The verdict](operations.md#a-consumer-is-behind) tells whether more consumers help."""
     return _warnings(watch, _GROWING)
+
 
 @_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
 def consumer_stuck(watch: WatchedNode) -> Conditions:
@@ -48,11 +61,13 @@ def consumer_stuck(watch: WatchedNode) -> Conditions:
     open transaction. [The verdict](operations.md#a-consumer-is-behind) names the cause."""
     return _warnings(watch, _STUCK)
 
+
 @_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
 def unread_records_expiring(watch: WatchedNode) -> Conditions:
     """Retention will soon delete records that a group has not read. Start its consumers, [let retention
     wait](how-to/consumer-behind.md#retention-deletes-unread-records), or delete the group if it is not used."""
     return _warnings(watch, _EXPIRING)
+
 
 @_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
 def unread_records_lost(watch: WatchedNode) -> Conditions:

@@ -1,17 +1,15 @@
 """Alerts about load."""
 
 from __future__ import annotations
-from collections.abc import Sequence
+
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
+from sprawl.contract.loads import NodeLoad
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
-from sprawl.runtime.durations import duration_text
+from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, SmallBatches
+
 _RELIEVED: Final = 0.8
 """Fullness below which an overload is over, so that the alert does not come and go."""
 _STARVED_PART: Final = 0.5
@@ -19,11 +17,17 @@ _STARVED_PART: Final = 0.5
 _LATE_LOOP_SECONDS: Final = 0.25
 _HOT_PARTITION_CORE: Final = 0.7
 
-@AlertKind("SprawlNodeOverloaded", Level.WARNING, 
-# Nodes of version 0.3.0 or earlier report only their busy time.
-expr='(sprawl_node_full_ratio >= 1 or (sprawl_loop_busy_ratio >= 0.9 unless sprawl_node_full_ratio)) and on '
-'(instance) changes(sprawl_starting[1m]) == 0', summary='$instance is overloaded, so clients wait: raise linger.ms of the producers with small batches '
-'(`sprawl-admin broker load --clients`), or add nodes', check=DoctorCheck.LOAD)
+
+@AlertKind(
+    "SprawlNodeOverloaded",
+    Level.WARNING,
+    # Nodes of version 0.3.0 or earlier report only their busy time.
+    expr="(sprawl_node_full_ratio >= 1 or (sprawl_loop_busy_ratio >= 0.9 unless sprawl_node_full_ratio)) and on "
+    "(instance) changes(sprawl_starting[1m]) == 0",
+    summary="$instance is overloaded, so clients wait: raise linger.ms of the producers with small batches "
+    "(`sprawl-admin broker load --clients`), or add nodes",
+    check=DoctorCheck.LOAD,
+)
 class NodeOverloaded:
     """This node is [full](monitoring.md#load): records take longer than `sprawl.capacity.latency.ms`, or it is 90%
     busy with traffic that producers cannot gather into fewer batches. The alert ends below 80% full. Its text says
@@ -56,6 +60,7 @@ class NodeOverloaded:
         if self._holds:
             yield overload(load, watch.load.small_batches)
 
+
 def overload(load: NodeLoad, small: SmallBatches | None) -> ActiveCondition:
     """Returns the causes of an overload, and the steps that help."""
     assert load.full is not None, "an overload is measured"
@@ -80,9 +85,13 @@ def overload(load: NodeLoad, small: SmallBatches | None) -> ActiveCondition:
     return ActiveCondition(THIS_NODE, load.full, ". ".join(causes), ", or ".join([*steps, "add nodes"]))
 
 
-
-
-@AlertKind("SprawlLoopLate", Level.WARNING, after=60, expr=f'histogram_quantile(0.99, rate(sprawl_loop_lag_seconds_bucket[1m])) > {_LATE_LOOP_SECONDS}', summary='the event loop of $instance runs late, so clients wait: add nodes, or elect the preferred leaders')
+@AlertKind(
+    "SprawlLoopLate",
+    Level.WARNING,
+    after=60,
+    expr=f"histogram_quantile(0.99, rate(sprawl_loop_lag_seconds_bucket[1m])) > {_LATE_LOOP_SECONDS}",
+    summary="the event loop of $instance runs late, so clients wait: add nodes, or elect the preferred leaders",
+)
 def loop_late(watch: WatchedNode) -> Conditions:
     """The node reads requests more than 250 ms late. Mostly it is [overloaded](#sprawlnodeoverloaded). Otherwise its
     disk blocks, or its machine swaps."""
@@ -90,7 +99,14 @@ def loop_late(watch: WatchedNode) -> Conditions:
     if late is not None and late > _LATE_LOOP_SECONDS:
         yield ActiveCondition(THIS_NODE, late, f"event loop runs {late * 1000:.0f} ms late: this node is overloaded")
 
-@AlertKind("SprawlPartitionHot", Level.WARNING, after=300, expr=f'max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > {_HOT_PARTITION_CORE}', summary="partition $partition of $topic needs most of its leader's core: give the topic more partitions")
+
+@AlertKind(
+    "SprawlPartitionHot",
+    Level.WARNING,
+    after=300,
+    expr=f"max by (topic, partition) (sprawl_partition_foreseen_core_ratio) > {_HOT_PARTITION_CORE}",
+    summary="partition $partition of $topic needs most of its leader's core: give the topic more partitions",
+)
 def partition_hot(watch: WatchedNode) -> Conditions:
     """One partition needs most of a core, or will need it within half an hour. A leader has only one core, so moving
     the partition does not help. Add partitions:
@@ -107,7 +123,14 @@ def partition_hot(watch: WatchedNode) -> Conditions:
             cause = f"partition {index} of {topic} alone is expected to need {share:.0%} of its leader's core"
             yield ActiveCondition(Subject.partition(topic, index), share, cause, "give the topic more partitions")
 
-@AlertKind("SprawlSizeAdvised", Level.WARNING, after=60, expr='max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)', summary='the cluster needs $value nodes: the event scale-advice has the reason')
+
+@AlertKind(
+    "SprawlSizeAdvised",
+    Level.WARNING,
+    after=60,
+    expr="max(sprawl_recommended_nodes) > max(kafka_controller_kafkacontroller_activebrokercount)",
+    summary="the cluster needs $value nodes: the event scale-advice has the reason",
+)
 def size_advised(watch: WatchedNode) -> Conditions:
     """The expected load needs more nodes. Nothing is wrong yet. The alert has the recommended number and the reason;
     [the balancer](balancer.md#how-many-nodes) explains the calculation. [Add a node](how-to/three-nodes.md)."""

@@ -1,20 +1,23 @@
 """Alerts about partitions and replicas."""
 
 from __future__ import annotations
-from collections.abc import Sequence
-from typing import Final
-from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
-from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
-from sprawl.runtime.durations import duration_text
-from sprawl.alerts.brokers import one_of
 
-@AlertKind("SprawlPartitionsLeaderless", Level.CRITICAL, after=30, expr='sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0', summary='$value partitions have no leader: clients cannot write or read them; start the brokers that are down', check=DoctorCheck.OFFLINE, wording="{cause}; {step}{run}")
+from sprawl.alerts.brokers import one_of
+from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
+from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
+from sprawl.reporting.alerts import ActiveCondition
+from sprawl.runtime.durations import duration_text
+
+
+@AlertKind(
+    "SprawlPartitionsLeaderless",
+    Level.CRITICAL,
+    after=30,
+    expr="sum(kafka_controller_kafkacontroller_offlinepartitionscount) > 0",
+    summary="$value partitions have no leader: clients cannot write or read them; start the brokers that are down",
+    check=DoctorCheck.OFFLINE,
+    wording="{cause}; {step}{run}",
+)
 def leaderless(watch: WatchedNode) -> Conditions:
     """Clients cannot write to or read these partitions. All replicas that are sure to have every record are down or
     damaged.
@@ -46,8 +49,16 @@ def leaderless(watch: WatchedNode) -> Conditions:
     cause = f"{counted} no leader: clients cannot write or read there"
     yield ActiveCondition(WHOLE_CLUSTER, len(partitions), cause, step)
 
-@AlertKind("SprawlPartitionsUnderMinIsr", Level.CRITICAL, after=60, expr='kafka_server_replicamanager_underminisrpartitioncount > 0', summary='$value partitions led by $instance have too few in-sync replicas, so acks=all fails: start the missing '
-'brokers', check=DoctorCheck.UNDER_REPLICATED)
+
+@AlertKind(
+    "SprawlPartitionsUnderMinIsr",
+    Level.CRITICAL,
+    after=60,
+    expr="kafka_server_replicamanager_underminisrpartitioncount > 0",
+    summary="$value partitions led by $instance have too few in-sync replicas, so acks=all fails: start the missing "
+    "brokers",
+    check=DoctorCheck.UNDER_REPLICATED,
+)
 def under_min_isr(watch: WatchedNode) -> Conditions:
     """Fewer replicas are in sync than `min.insync.replicas` requires. The broker refuses producers with `acks=all`
     (`NOT_ENOUGH_REPLICAS`), and consumers get no new records. Nothing is lost.
@@ -68,7 +79,15 @@ def under_min_isr(watch: WatchedNode) -> Conditions:
         cause = f"{count} partitions led by this node have fewer in-sync replicas than min.insync.replicas"
         yield ActiveCondition(THIS_NODE, count, f"{cause}: acks=all fails")
 
-@AlertKind("SprawlPartitionsUnderReplicated", Level.WARNING, after=300, expr='kafka_server_replicamanager_underreplicatedpartitions > 0', summary='$value partitions led by $instance have replicas out of sync: check the brokers of these replicas', check=DoctorCheck.UNDER_REPLICATED)
+
+@AlertKind(
+    "SprawlPartitionsUnderReplicated",
+    Level.WARNING,
+    after=300,
+    expr="kafka_server_replicamanager_underreplicatedpartitions > 0",
+    summary="$value partitions led by $instance have replicas out of sync: check the brokers of these replicas",
+    check=DoctorCheck.UNDER_REPLICATED,
+)
 def under_replicated(watch: WatchedNode) -> Conditions:
     """Replicas have been down or behind for more than five minutes. Clients are not affected.
 
@@ -80,14 +99,30 @@ def under_replicated(watch: WatchedNode) -> Conditions:
     if count := watch.ailments.under_replicated:
         yield ActiveCondition(THIS_NODE, count, f"{count} partitions led by this node have replicas out of sync")
 
-@AlertKind("SprawlReplicasOffline", Level.WARNING, after=120, expr='kafka_server_replicamanager_offlinereplicacount > 0', summary='$value replicas of $instance do not open or are damaged: see its log', check=DoctorCheck.DAMAGE)
+
+@AlertKind(
+    "SprawlReplicasOffline",
+    Level.WARNING,
+    after=120,
+    expr="kafka_server_replicamanager_offlinereplicacount > 0",
+    summary="$value replicas of $instance do not open or are damaged: see its log",
+    check=DoctorCheck.DAMAGE,
+)
 def replicas_offline(watch: WatchedNode) -> Conditions:
     """This node has replicas that do not open or are damaged. Other nodes serve these partitions. See [a replica is
     damaged](operations.md#a-replica-is-damaged)."""
     if count := watch.ailments.offline:
         yield ActiveCondition(THIS_NODE, count, f"{count} replicas of this node cannot be opened or are damaged")
 
-@AlertKind("SprawlTooFewReplicas", Level.WARNING, after=60, expr='sum(sprawl_topics_with_too_few_replicas) > 0', summary='$value topics have fewer replicas than their min.insync.replicas: lower it, or add replicas', check=DoctorCheck.SETTINGS)
+
+@AlertKind(
+    "SprawlTooFewReplicas",
+    Level.WARNING,
+    after=60,
+    expr="sum(sprawl_topics_with_too_few_replicas) > 0",
+    summary="$value topics have fewer replicas than their min.insync.replicas: lower it, or add replicas",
+    check=DoctorCheck.SETTINGS,
+)
 def too_few_replicas(watch: WatchedNode) -> Conditions:
     """The `min.insync.replicas` of a topic is higher than its number of replicas. So the broker refuses `acks=all`
     when one node is down. See [a setting is at risk](operations.md#a-setting-is-at-risk)."""
@@ -95,8 +130,15 @@ def too_few_replicas(watch: WatchedNode) -> Conditions:
         cause = f"topic {topic} has min.insync.replicas={least}, but {width} replicas"
         yield ActiveCondition(Subject.topic(topic), least, cause, "lower it, or add replicas")
 
-@AlertKind("SprawlTransactionLate", Level.WARNING, after=60, expr='kafka_server_replicamanager_partitionswithlatetransactionscount > 0', summary='$value partitions of $instance have a hanging transaction, and read_committed consumers wait: run '
-'sprawl-admin txn hanging')
+
+@AlertKind(
+    "SprawlTransactionLate",
+    Level.WARNING,
+    after=60,
+    expr="kafka_server_replicamanager_partitionswithlatetransactionscount > 0",
+    summary="$value partitions of $instance have a hanging transaction, and read_committed consumers wait: run "
+    "sprawl-admin txn hanging",
+)
 def transaction_late(watch: WatchedNode) -> Conditions:
     """A partition has an open transaction that the coordinator should have aborted long ago. Consumers with
     `isolation.level=read_committed` cannot read past it.

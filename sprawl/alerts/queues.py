@@ -1,19 +1,18 @@
 """Alerts about share groups and delay topics."""
 
 from __future__ import annotations
-from collections.abc import Sequence
-from typing import Final
-from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
-from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
-from sprawl.runtime.durations import duration_text
 
-@AlertKind("SprawlDeadLettersLost", Level.WARNING, expr='increase(sprawl_share_dead_letters_lost_total[15m]) > 0', summary='$value records of share groups on $instance were lost without a dead letter')
+from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
+from sprawl.contract.diagnosis import THIS_NODE, Level, Subject
+from sprawl.reporting.alerts import ActiveCondition
+
+
+@AlertKind(
+    "SprawlDeadLettersLost",
+    Level.WARNING,
+    expr="increase(sprawl_share_dead_letters_lost_total[15m]) > 0",
+    summary="$value records of share groups on $instance were lost without a dead letter",
+)
 def dead_letters_lost(watch: WatchedNode) -> Conditions:
     """A share group archived records, and its [dead-letter queue](share-groups.md#the-dead-letter-queue) did not
     accept them in five attempts. The group continues with other records. The broker's log has the offsets (`without
@@ -21,8 +20,15 @@ def dead_letters_lost(watch: WatchedNode) -> Conditions:
     if count := watch.services.shares.dead_letters.lost_recently():
         yield ActiveCondition(THIS_NODE, count, f"{count} records of share groups were lost without a dead letter")
 
-@AlertKind("SprawlShareGroupStuck", Level.WARNING, after=60, expr='sprawl_sharegroup_waiting_records{reason="key"} >= 9000', summary='share group $consumergroup has $value records of $topic-$partition that wait for their keys: run '
-'sprawl-admin share deliveries $consumergroup --waiting')
+
+@AlertKind(
+    "SprawlShareGroupStuck",
+    Level.WARNING,
+    after=60,
+    expr='sprawl_sharegroup_waiting_records{reason="key"} >= 9000',
+    summary="share group $consumergroup has $value records of $topic-$partition that wait for their keys: run "
+    "sprawl-admin share deliveries $consumergroup --waiting",
+)
 def share_group_stuck(watch: WatchedNode) -> Conditions:
     """9,000 records of a partition wait for earlier ones of their keys. One key is stuck, or gets records faster
     than one consumer handles them. Other keys go on, up to [a limit](inside/queue-limits.md#a-busy-key). The alert
@@ -41,7 +47,15 @@ def share_group_stuck(watch: WatchedNode) -> Conditions:
         step = "`sprawl-admin share deliveries GROUP --waiting` shows this key and its consumer"
         yield ActiveCondition(Subject.group(group, topic), 1, cause, step, label=label)
 
-@AlertKind("SprawlDeliveryLate", Level.WARNING, after=60, expr='sprawl_delayed_late_seconds >= 10', summary='records of the delay topic $topic are $value s late: run sprawl-admin topic due $topic', wording="{cause}; see `{command}`")
+
+@AlertKind(
+    "SprawlDeliveryLate",
+    Level.WARNING,
+    after=60,
+    expr="sprawl_delayed_late_seconds >= 10",
+    summary="records of the delay topic $topic are $value s late: run sprawl-admin topic due $topic",
+    wording="{cause}; see `{command}`",
+)
 def delivery_late(watch: WatchedNode) -> Conditions:
     """A [delay topic](share-groups.md#delay-topics) is 10 s late, or its target is gone or refuses records. They are
     kept. Fix the cause that the alert names."""

@@ -1,20 +1,18 @@
 """Alerts about the cloud tier, backups and tables."""
 
 from __future__ import annotations
-from collections.abc import Sequence
+
 from typing import Final
+
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
-from sprawl.contract.alerts import Alert
-from sprawl.contract.verdicts import VerdictKind
-from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject, SubjectType, some_names
+from sprawl.contract.diagnosis import THIS_NODE, DoctorCheck, Level, Subject, some_names
 from sprawl.reporting.alerts import ActiveCondition
-from sprawl.reporting.client_harm import HarmKind
-from sprawl.reporting.node_load import BUSY_SECONDS, OVERLOADED, NodeLoad, SmallBatches
-from sprawl.reporting.slow_disk import sync_time_text
 from sprawl.runtime.durations import duration_text
+
 _JOURNAL_SECONDS: Final = 10
 _LATE_TABLE_FACTOR: Final = 10
 """Records may wait for their table this many times longer than its target."""
+
 
 class _CopyLag:
     """Holds if bytes wait to be copied and do not become fewer."""
@@ -27,8 +25,15 @@ class _CopyLag:
             cause = f"{lag} bytes wait for their copy to the {place}, and their number does not decrease"
             yield ActiveCondition(THIS_NODE, lag, cause, "see the node's log")
 
-@AlertKind("SprawlTierLagging", Level.WARNING, after=900, expr='sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) '
-'(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0', summary='$value bytes of $instance wait for their upload to the cloud tier: see its log')
+
+@AlertKind(
+    "SprawlTierLagging",
+    Level.WARNING,
+    after=900,
+    expr="sum by (instance) (kafka_server_brokertopicmetrics_remotecopylagbytes) > 0 and sum by (instance) "
+    "(delta(kafka_server_brokertopicmetrics_remotecopylagbytes[15m])) >= 0",
+    summary="$value bytes of $instance wait for their upload to the cloud tier: see its log",
+)
 class TierLagging(_CopyLag):
     """Closed segments wait for their upload to the cloud tier, and their size does not decrease. Nothing is lost,
     but the segments stay on the disk. The node's log has the store's error, for example about credentials,
@@ -37,7 +42,14 @@ class TierLagging(_CopyLag):
     def __call__(self, watch: WatchedNode) -> Conditions:
         return self._lagging(None if watch.tiers is None else watch.tiers.lag_bytes(), "cloud tier")
 
-@AlertKind("SprawlSecondRegionLagging", Level.WARNING, after=900, expr='sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0', summary='$value bytes of $instance wait for their copy to the second region: see its log')
+
+@AlertKind(
+    "SprawlSecondRegionLagging",
+    Level.WARNING,
+    after=900,
+    expr="sprawl_tier_replica_lag_bytes > 0 and delta(sprawl_tier_replica_lag_bytes[15m]) >= 0",
+    summary="$value bytes of $instance wait for their copy to the second region: see its log",
+)
 class SecondRegionLagging(_CopyLag):
     """Uploaded segments wait for their copy to the second region, and their size does not decrease. Clients are not
     affected. If you lose the first region now, these segments are missing. The log has the second store's error
@@ -47,7 +59,15 @@ class SecondRegionLagging(_CopyLag):
         region = None if (tier := watch.services.tiers.service) is None else tier.second_region
         return self._lagging(None if region is None else region.behind.bytes, "second region")
 
-@AlertKind("SprawlBackupOld", Level.WARNING, after=120, expr='sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0', summary='a restore from the bucket would lose $value s of the records of $instance (-1: unknown): see its log', check=DoctorCheck.BACKUP)
+
+@AlertKind(
+    "SprawlBackupOld",
+    Level.WARNING,
+    after=120,
+    expr="sprawl_backup_age_seconds > 1800 or sprawl_backup_age_seconds < 0",
+    summary="a restore from the bucket would lose $value s of the records of $instance (-1: unknown): see its log",
+    check=DoctorCheck.BACKUP,
+)
 def backup_old(watch: WatchedNode) -> Conditions:
     """The bucket lacks a record of more than twice `sprawl.tier.backup.age.ms`, or the node does not know [the age
     of the backup](tiers.md#the-age-of-the-backup). Clients are not affected. The node's log has the store's error.
@@ -65,7 +85,13 @@ def backup_old(watch: WatchedNode) -> Conditions:
     step = "look for errors of the store in the node's log, and for a hanging transaction"
     yield ActiveCondition(THIS_NODE, backup.age_seconds if backup.is_overdue else -1, cause, step)
 
-@AlertKind("SprawlStoreNotTakingRecords", Level.CRITICAL, expr=f'sprawl_journal_waiting_seconds > {_JOURNAL_SECONDS}', summary='producers of diskless topics on $instance have waited for the object store for $value s: see its log')
+
+@AlertKind(
+    "SprawlStoreNotTakingRecords",
+    Level.CRITICAL,
+    expr=f"sprawl_journal_waiting_seconds > {_JOURNAL_SECONDS}",
+    summary="producers of diskless topics on $instance have waited for the object store for $value s: see its log",
+)
 def journal_waiting(watch: WatchedNode) -> Conditions:
     """The object store has taken no new records of [diskless topics](how-to/diskless.md) for 10 seconds, or takes
     them very slowly. Their producers wait, and get errors that they retry. Nothing acknowledged is lost, and other
@@ -78,7 +104,14 @@ def journal_waiting(watch: WatchedNode) -> Conditions:
         step = "the node's log has the store's error. Check the store, its credentials and the network"
         yield ActiveCondition(THIS_NODE, seconds, f"{cause}, and so have their producers", step)
 
-@AlertKind("SprawlTableLate", Level.WARNING, after=60, expr=f'sprawl_table_lag_seconds > {_LATE_TABLE_FACTOR} * sprawl_table_target_seconds', summary='records of $topic have been waiting for $value s to be in its table: see the log of $instance')
+
+@AlertKind(
+    "SprawlTableLate",
+    Level.WARNING,
+    after=60,
+    expr=f"sprawl_table_lag_seconds > {_LATE_TABLE_FACTOR} * sprawl_table_target_seconds",
+    summary="records of $topic have been waiting for $value s to be in its table: see the log of $instance",
+)
 def table_late(watch: WatchedNode) -> Conditions:
     """New records of a topic do not get into its [table](how-to/tables.md). Producers and consumers are not
     affected, and the records are written later. The log of the node that leads the topic's first partition has the

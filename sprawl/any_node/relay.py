@@ -14,13 +14,15 @@ from __future__ import annotations
 
 import asyncio
 from base64 import b64decode, b64encode
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final
 
-from sprawl.calls.envelopes import opened_principal, packed_principal
-from sprawl.handlers.forwarder import Forwarder, envelope_of
+from sprawl.calls.envelopes import call_envelope, opened_principal, packed_principal
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.nodes import RELAY
+from sprawl.handlers.forwarder import Forwarder
 from sprawl.pending.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.security.access import ANONYMOUS, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, KafkaClient, NotConnectedError, TimedOutError
@@ -32,7 +34,6 @@ from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import ApiVersionsRequest, EnvelopeResponse
 from sprawl_protocol.primitives import Buffer
 
-RELAY: Final = "relay"
 _OPENING_SECONDS: Final = 2.0
 _LONGEST_NAME: Final = 8000
 """Characters that surely fit into a client id. A client with a longer name gets envelopes."""
@@ -149,7 +150,7 @@ class _Relay:
     async def run(self) -> None:
         """Raises `ClientError` if the relay cannot be opened."""
         client = await self._relays.peers.client_of(self._node, self._relays.lane)
-        opening = envelope_of(ANONYMOUS, "", RELAY, {})
+        opening = call_envelope(RELAY, NoQuery(), ANONYMOUS)
         answer = await client.request(opening, timeout=_OPENING_SECONDS, expect=EnvelopeResponse)
         if answer.error_code == ErrorCode.INVALID_REQUEST:
             self.is_refused = True
@@ -287,7 +288,7 @@ class _RelayedClients:
         return latest
 
 
-async def open_relay(requester: Requester, _: Mapping[str, Any]) -> None:
+async def open_relay(requester: Requester, _: NoQuery) -> None:
     """Serves the internal request `relay`. Only nodes can send one."""
     assert isinstance(requester, RequestContext) and requester.connection is not None, "nodes ask over connections"
     requester.connection.relayed = _RelayedClients(requester).context_of

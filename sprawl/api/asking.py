@@ -11,7 +11,7 @@ import itertools
 import math
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -23,19 +23,20 @@ from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.contract.alerts import ALERTS, Alert
-from sprawl.contract.calls import NoQuery
+from sprawl.contract.calls import A, NodeCall, NoQuery
+from sprawl.contract.groups import OneGroup
+from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
 from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
-from sprawl.handlers.forwarder import NOBODY, ask_controller, envelope_of, result_of
-from sprawl.handlers.local_queries import BACKUP, DELIVERIES, LOAD, TRAFFIC, WAITING
+from sprawl.handlers.forwarder import NOBODY
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
 from sprawl.operations.backup import NO_BACKUP, backup_row
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.loads import inactive_row, load_row
+from sprawl.operations.loads import load_row
 from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
@@ -43,15 +44,15 @@ from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation
-from sprawl.security.peers import PeerIdentity
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
-from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsResponse, EnvelopeResponse
+from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsResponse
 
 R = TypeVar("R", bound=Response)
+G = TypeVar("G", bound=OneGroup)
 
 _BY_NAME: Final[Mapping[ApiKey, int]] = {
     ApiKey.PRODUCE: 12,
@@ -63,16 +64,11 @@ _BY_NAME: Final[Mapping[ApiKey, int]] = {
 _LANES: Final = 16
 """Connections per node that the API's fetches share. Fetches on one connection wait for each other."""
 _TIMEOUT: Final = 10.0
-_EVERY_TIMEOUT: Final = 2.0
-"""Shorter, because one slow node should not hold up a view of all."""
+_SILENT_SECONDS: Final = 2.0
+"""Time after which a node counts as silent."""
 _VERDICTS_PER_TURN: Final = 100
 _SILENCE_KEPT: Final = 2.0
 """Seconds for which the list of silent nodes is reused."""
-_REFUSALS: Final = (
-    ErrorCode.CLUSTER_AUTHORIZATION_FAILED,
-    ErrorCode.TOPIC_AUTHORIZATION_FAILED,
-    ErrorCode.GROUP_AUTHORIZATION_FAILED,
-)
 
 
 class ClusterClient:
@@ -161,48 +157,10 @@ class ClusterClient:
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"
         return answer
 
-    async def controller(self, caller: Caller, method: str, **given: Any) -> Any:
-        """Calls an internal method of the active controller. Raises `ApiError`, `ClientError`."""
-        return await ask_controller(
-            self.services.metadata.controller_client, caller.principal, caller.client_host, method, **given
-        )
-
-    async def coordinator(self, caller: Caller, group: str, method: str, **arguments: Any) -> Any:
-        """Calls an internal method of the group's coordinator. Raises `ApiError`, `ClientError`."""
-        node = self._forwarder.coordinator_of(CoordinatorKind.GROUP, group)
-        return await self._ask_node(node, caller, method, group=group, **arguments)
-
-    async def this_node(self, caller: Caller, method: str) -> Any:
-        """Calls an internal method of this node. Raises `ApiError`."""
-        return await self._ask_node(self._me, caller, method)
-
-    async def every_node(
-        self, caller: Caller, method: str, *, timeout: float = _EVERY_TIMEOUT, **given: Any
-    ) -> tuple[list[Any], list[int]]:
-        """Calls an internal method of all active nodes. Returns the answers, and the nodes that did not answer.
-
-        Raises `ApiError` if the nodes refuse the caller.
-        """
-        answers, missing = await self.by_node(self.active_nodes(), caller, method, timeout=timeout, **given)
-        return list(answers.values()), missing
-
-    async def by_node(
-        self, nodes: Sequence[int], caller: Caller, method: str, *, timeout: float = _EVERY_TIMEOUT, **given: Any
-    ) -> tuple[dict[int, Any], list[int]]:
-        """Like `every_node` for some nodes. Returns the answers by node."""
-        calls = (self._ask_node(node, caller, method, timeout=timeout, **given) for node in nodes)
-        answers: dict[int, Any] = {}
-        missing = []
-        for node, answer in zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True):
-            if isinstance(answer, ClientError) or (
-                isinstance(answer, ApiError) and answer.code not in _REFUSALS and node != self._me
-            ):
-                missing.append(node)
-            elif isinstance(answer, BaseException):
-                raise answer
-            else:
-                answers[node] = answer
-        return answers, missing
+    async def ask_coordinator(self, call: NodeCall[G, A], query: G, caller: Caller) -> A:
+        """Asks the coordinator of the query's group. Raises `ApiError`, `ClientError`."""
+        node = self._forwarder.coordinator_of(CoordinatorKind.GROUP, query.group)
+        return await self.calls.ask_node(node, call, query, caller)
 
     async def silent(self) -> frozenset[int]:
         """Returns the active nodes that do not answer this one: they hang, or the network is cut.
@@ -221,26 +179,11 @@ class ClusterClient:
     async def _answers(self, node: int) -> bool:
         try:
             await self.services.peers.request(
-                node, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_EVERY_TIMEOUT, lane="silence"
+                node, ApiVersionsRequest(), expect=ApiVersionsResponse, timeout=_SILENT_SECONDS, lane="silence"
             )
         except ClientError:
             return False
         return True
-
-    async def deliveries(self, caller: Caller, group: str) -> tuple[list[dict[str, Any]], list[int]]:
-        """Asks all nodes for the share partitions of the group that they serve. Returns these partitions, and the nodes
-        that did not answer. Raises `ApiError`."""
-        answers, silent = await self.every_node(caller, DELIVERIES, timeout=_TIMEOUT, group=group)
-        return sorted(itertools.chain(*answers), key=lambda row: (row["topic"], row["partition"])), silent
-
-    async def waiting(self, caller: Caller, group: str, most: int) -> tuple[list[dict[str, Any]], list[int]]:
-        """Asks all nodes for the records of a share group that wait: at most `most` of each partition.
-
-        Returns them, and the nodes that did not answer. Raises `ApiError`.
-        """
-        answers, silent = await self.every_node(caller, WAITING, timeout=_TIMEOUT, group=group, most=most)
-        in_order = itertools.chain(*answers)
-        return sorted(in_order, key=lambda row: (row["topic"], row["partition"], row["offset"])), silent
 
     async def segments(self, caller: Caller, topic: str, partition: int) -> list[LocatedSegment]:
         """Asks the leader of the partition. Raises `ApiError`, `ClientError`."""
@@ -248,18 +191,6 @@ class ClusterClient:
         if leader < 0:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader now: try again")
         return await self.calls.ask_node(leader, SEGMENTS, SegmentsQuery(topic, partition), caller)
-
-    async def _ask_node(
-        self, node: int, caller: Caller, method: str, *, timeout: float = _TIMEOUT, **arguments: Any
-    ) -> Any:
-        request = envelope_of(caller.principal, caller.client_host, method, arguments)
-        if node == self._me:
-            me = self.services.identity
-            context = self._context(caller, ApiKey.ENVELOPE)
-            context.peer = PeerIdentity(me.node_id, me.directory_id, me.cluster_id)
-            here = self._routes[ApiKey.ENVELOPE](context, request)
-            return result_of(await answer_of(here))  # type: ignore[arg-type]
-        return result_of(await self.services.peers.request(node, request, expect=EnvelopeResponse, timeout=timeout))
 
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
@@ -343,30 +274,39 @@ class CallerQueries:
 
         Earlier versions do not know the question about the load. They have a history of traffic if they are watched.
         """
-        _, earlier = await self._cluster.by_node(nodes, self._caller, LOAD)
+        earlier = (await self._cluster.calls.ask(LOAD, NoQuery(), self._caller, nodes=nodes)).silent
         now_ms = self.now_ms()
-        rates, _ = await self._cluster.by_node(earlier, self._caller, TRAFFIC, topic=None, times=[now_ms, now_ms + 1])
-        return [node for node, [rate] in rates.items() if rate is None]
+        query = TrafficQuery(None, [now_ms, now_ms + 1])
+        rates = await self._cluster.calls.ask(TRAFFIC, query, self._caller, nodes=earlier)
+        return [node for node, [rate] in rates.by_node.items() if rate is None]
 
-    async def loads(self) -> list[dict[str, Any]]:
-        """Raises `ApiError` if the caller may not describe the cluster."""
-        nodes = self._cluster.active_nodes()
-        answers, missing = await self._cluster.by_node(nodes, self._caller, LOAD)
-        silent = await self.silent(missing) if missing else []
+    async def of_each_node(self, call: NodeCall[NoQuery, A], failure: str, *, since: str) -> dict[int, A | str]:
+        """Returns the answer of each registered node, or the reason why it has none.
+
+        `since` is the first version that knows the call. Raises `ApiError`.
+        """
+        answers = await self._cluster.calls.ask(call, NoQuery(), self._caller)
+        silent = await self.silent(answers.silent) if answers.silent else []
         self.missed.update(silent)
-        return [
-            load_row(node, answers.get(node), is_silent=node in silent) if node in nodes else inactive_row(node)
-            for node in sorted({*nodes, *self._cluster.registered_nodes()})
-        ]
+        outcomes: dict[int, A | str] = dict.fromkeys(self._cluster.registered_nodes(), "is not active")
+        outcomes |= dict.fromkeys(answers.silent, f"{failure}: it is overloaded, or older than version {since}")
+        outcomes |= dict.fromkeys(silent, "does not answer")
+        return outcomes | answers.by_node
 
-    async def backup(self) -> dict[str, Any]:
+    async def loads(self) -> list[LoadRow]:
+        """Raises `ApiError` if the caller may not describe the cluster."""
+        failure = "did not tell its load"
+        loads = await self.of_each_node(LOAD, failure, since="0.2.0")
+        return [load_row(node, load or failure) for node, load in loads.items()]
+
+    async def backup(self) -> ClusterBackup:
         """Raises `ApiError` if the caller may not describe the cluster."""
         cluster, services = self._cluster, self._cluster.services
         nodes = cluster.active_nodes() if services.tiers.service is not None else [services.identity.node_id]
-        answers, missing = await cluster.by_node(nodes, self._caller, BACKUP)
+        answers = await cluster.calls.ask(BACKUP, NoQuery(), self._caller, nodes=nodes)
         if services.tiers.service is None:
-            return dict(NO_BACKUP)
-        self.missed.update(await self.silent(missing) if missing else ())
+            return NO_BACKUP
+        self.missed.update(await self.silent(answers.silent) if answers.silent else ())
         image, leaderless, left_out = services.image(), list[str](), list[str]()
         visible = {health.topic.name for health in await cluster.visible.all(self._caller)}
         async for name, topic in in_turns(image.topics.items()):
@@ -376,7 +316,7 @@ class CallerQueries:
                 left_out += [name] if name in visible else []
             elif any(partition.leader < 0 for partition in topic.partitions):
                 leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
-        return backup_row(answers, nodes, leaderless, left_out)
+        return backup_row(answers.by_node, nodes, leaderless, left_out)
 
     async def verdicts(self, group: str | None = None) -> list[Verdict]:
         """Returns verdicts, without the groups whose coordinator does not answer or is of an earlier release."""

@@ -3,42 +3,31 @@
 from __future__ import annotations
 
 import platform
-from typing import Any
 
 from sprawl import __version__
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import array, integer, obj, text
+from sprawl.contract.brokers import NodeDescription
 from sprawl.contract.topics import StoreUse
 from sprawl.reporting.logs import newest_lines, redacted
 from sprawl.security.access import Operation
 
-NODE = obj(
-    {
-        "id": integer("Node id."),
-        "cluster": text("Cluster id."),
-        "version": text("Version of Sprawl."),
-        "python": text(),
-        "system": text("Name, release and architecture of the operating system."),
-    }
-)
-
 
 class NodeRoutes(HttpRoutes):
-    @route("GET", "/v1/node", NODE)
-    async def describe_node(self, call: ApiCall) -> dict[str, Any]:
+    @route("GET", "/v1/node")
+    async def describe_node(self, call: ApiCall) -> NodeDescription:
         """The node that answers."""
         self._cluster.require(call.caller, Operation.DESCRIBE)
         system = platform.uname()
-        return {
-            "id": self._cluster.services.identity.node_id,
-            "cluster": self._cluster.services.identity.cluster_id,
-            "version": __version__,
-            "python": platform.python_version(),
-            "system": f"{system.system} {system.release} {system.machine}",
-        }
+        return NodeDescription(
+            id=self._cluster.services.identity.node_id,
+            cluster=self._cluster.services.identity.cluster_id,
+            version=__version__,
+            python=platform.python_version(),
+            system=f"{system.system} {system.release} {system.machine}",
+        )
 
-    @route("GET", "/v1/node/log", array(text()))
+    @route("GET", "/v1/node/log")
     async def read_log(self, call: ApiCall) -> list[str]:
         """The newest log entries of the node that answers, the oldest first, without secrets."""
         self._cluster.require(call.caller, Operation.DESCRIBE_CONFIGS)

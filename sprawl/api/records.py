@@ -10,14 +10,15 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import to_builtins
 
 from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, PathNumber, route
 from sprawl.api.decoded_records import shown_record
 from sprawl.api.problems import Problem, problem_of
-from sprawl.api.shapes import INT32, INT64, array, integer, nullable, obj, text
+from sprawl.api.shapes import INT64, integer
+from sprawl.contract.deliveries import ChosenLetters, ReturnedLetter
 from sprawl.contract.fields import Spec, or_none
 from sprawl.contract.records import (
     MOST_RECORDS,
@@ -56,15 +57,6 @@ QUOTA_SECONDS: Final = 1.0
 _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
-_LETTER = obj({"partition": integer(minimum=0, maximum=INT32), "offset": integer(minimum=0, maximum=INT64)})
-RETURNED = obj(
-    {
-        "id": text("The dead letter: TOPIC-PARTITION@OFFSET."),
-        "from": text("The original record, likewise."),
-        "into": nullable("string", "Topic of the original."),
-        "problem": nullable("string", "Reason why it was not sent back; null: it was."),
-    }
-)
 _LIMIT = Parameter("limit", integer(minimum=1, maximum=MOST_RECORDS), "Most records per response.", 100)
 _OFFSET: Final = Spec(pattern="^(earliest|latest|[0-9]{1,19})$")
 
@@ -149,24 +141,17 @@ class RecordRoutes(HttpRoutes):
             lambda: EncodedAnswer.of(RecordPage(list(map(shown_record, records)), following, data.high_watermark))
         )
 
-    @route(
-        "POST",
-        "/v1/topics/{topic}/redrive",
-        array(RETURNED),
-        body=obj({"letters": array(_LETTER, minItems=1, maxItems=MOST_RECORDS)}),
-        problems=(404, 413, 429),
-    )
-    async def redrive_letters(self, call: ApiCall) -> list[dict[str, Any]]:
+    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429))
+    async def redrive_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[ReturnedLetter]:
         """Write dead letters to their original topics again. The letters stay in this topic."""
         cluster = self._cluster.of(call.caller)
         in_thread = self._cluster.runtime.in_thread
-        places = list(dict.fromkeys((letter["partition"], letter["offset"]) for letter in call.body["letters"]))
+        places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
         quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
         source = LetterSource(cluster, partial(RecordReader, quota=quota, in_thread=in_thread), _REDRIVE_BYTES)
-        returns = await plan_redrive(source, await source.letters_at(call.path["topic"], places))
+        returns = await plan_redrive(source, await source.letters_at(topic, places))
         await redrive(cluster, returns, in_thread)
-        rows = (planned.row() for planned in returns)
-        return [{name: row[name] for name in RETURNED["properties"]} for row in rows]  # reasons may quote masked fields
+        return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields
 
 
 async def read_partition(

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from msgspec import UNSET, structs
 
 from sprawl.api.asking import ClusterClient
-from sprawl.api.declarations import ONLY_PLAN, ApiCall, Caller, HttpRoutes, PathNumber, route
+from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, PathNumber, route
 from sprawl.api.problems import Problem
-from sprawl.api.shapes import INT16, array, integer, obj, text
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.fields import Spec
+from sprawl.contract.partitions import ReplicaCount, ReplicaPlan
 from sprawl.contract.schemas import SchemaMessage, TopicSchema
 from sprawl.contract.topics import (
     ActiveTopic,
@@ -51,8 +51,6 @@ _MARKS: Final[Mapping[TopicMark, Callable[[TopicConfig], object]]] = {
     "table": lambda config: config.sprawl_table_mode != "off",
     "mirror": lambda config: config.sprawl_link,
 }
-_BROKERS: Final = array(integer())
-MOVE = obj({"id": text("Topic and partition."), "replicas": _BROKERS, "target": _BROKERS})
 
 
 _ALL: Final = 1_000_000
@@ -135,18 +133,10 @@ class TopicRoutes(HttpRoutes):
         await add_partitions(self._cluster.of(call.caller), topic, body.count, only_check=False)
         return await self.describe_topic(call, topic)
 
-    @route(
-        "POST",
-        "/v1/topics/{topic}/replicas",
-        array(MOVE),
-        body=obj({"count": integer("Replicas of each partition.", minimum=1, maximum=INT16)}, ONLY_PLAN),
-        problems=(404, 409),
-    )
-    async def set_replicas(self, call: ApiCall) -> list[dict[str, Any]]:
+    @route("POST", "/v1/topics/{topic}/replicas", problems=(404, 409))
+    async def set_replicas(self, call: ApiCall, topic: str, body: ReplicaCount) -> list[ReplicaPlan]:
         """Change the number of replicas of each partition. Returns the partitions that get others."""
-        queries, execute = self._cluster.of(call.caller), not call.body.get("plan", False)
-        moves = await set_replicas(queries, call.path["topic"], call.body["count"], execute=execute)
-        return [{name: move[name] for name in MOVE["properties"]} for move in moves]
+        return await set_replicas(self._cluster.of(call.caller), topic, body.count, execute=not body.plan)
 
 
 def summary_of(health: TopicHealth) -> TopicSummary:

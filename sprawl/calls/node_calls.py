@@ -14,7 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from sprawl.calls.envelopes import answer_envelope, call_envelope, call_json, opened_answer, refusal_envelope
-from sprawl.contract.calls import CONTROLLER, EVERY_NODE, A, NodeAnswers, NodeCall, Q
+from sprawl.contract.calls import CONTROLLER, A, NodeAnswers, NodeCall, Q
 from sprawl.quorum.controller_client import LANE, ControllerClient
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.security.access import NODE, Principal, Requester
@@ -56,9 +56,6 @@ class NodeCalls:
         assert call.full_name not in self.served, f"two features serve the call {call.full_name!r}"
         self.served[call.full_name] = call
         self._methods[call.full_name] = method
-
-    def add(self, name: str, method: Callable[[Requester, Any], Awaitable[Any]], *, any_node: bool = False) -> None:
-        self.serve(NodeCall[Any, Any](name, answered_by=EVERY_NODE if any_node else CONTROLLER), method)
 
     def call_for(self, name: str, query: object) -> NodeCall[Any, Any] | None:
         """Finds the served call for a name and the JSON of its query."""
@@ -129,7 +126,7 @@ class NodeCalls:
     async def _ask(
         self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None, seconds: float, lane: str
     ) -> A:
-        """Sends JSON to this node too, so that a single node behaves like a cluster."""
+        """Asks one node. This node gets JSON too, so that a single node behaves like a cluster."""
         user = user or self._this_node
         if node == self._quorum.node_id:
             envelope = await self.answer(user, call.name, call_json(call.query_json(query)))

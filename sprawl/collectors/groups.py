@@ -15,9 +15,10 @@ from typing import Final
 from msgspec.structs import replace
 
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
+from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
 from sprawl.groups.health.arrivals import HOUR, HourlyEnds
-from sprawl.groups.health.facts import BEHIND_SECONDS, PartitionLag, UnreadFacts
+from sprawl.groups.health.facts import BEHIND_SECONDS, PartitionLag
 from sprawl.partitions.partition import Partition
 from sprawl.reporting.metrics import Registry, Rows
 from sprawl.runtime import Clock

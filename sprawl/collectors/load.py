@@ -7,9 +7,10 @@ from functools import partial
 from operator import attrgetter
 
 from sprawl.collectors.traffic import Traffic
+from sprawl.contract.loads import ClientLoad, NodeLoad
 from sprawl.reporting.fullness import fullness, highest_rate, record_latency
 from sprawl.reporting.metrics import Registry, Rows
-from sprawl.reporting.node_load import ClientLoad, LoopUse, NodeLoad, SmallBatches, costliest, percentile_ms
+from sprawl.reporting.node_load import LoopUse, SmallBatches, costliest, percentile_ms
 from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.runtime.build import IS_COMPILED
 from sprawl.wire.produce_turns import ProduceTurns
@@ -39,7 +40,7 @@ class NodeLoadMetrics:
         self._loop_use = loop_use
         self._now = now
         self._measured_at = now()
-        self.latest = NodeLoad(compiled=IS_COMPILED)
+        self.latest = NodeLoad(batches_per_second=0, records_per_second=0, bytes_per_second=0, compiled=IS_COMPILED)
         self.small_batches: SmallBatches | None = None
         registry.gauge(
             "sprawl_loop_busy_ratio",

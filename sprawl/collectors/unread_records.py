@@ -9,16 +9,25 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Collection, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
 from heapq import nsmallest
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
-import msgspec
-
-from sprawl.groups.health.facts import NEAR_OFFSETS, KeySample, OpenTransaction, UnreadFacts
-from sprawl.handlers.unread_queries import OPEN_TRANSACTIONS, UNREAD, UnreadQuestion
+from sprawl.calls.node_calls import NodeCalls
+from sprawl.contract.calls import A, NodeCall, Q
+from sprawl.contract.unread import (
+    OPEN_TRANSACTIONS,
+    UNREAD,
+    KeySample,
+    OpenTransaction,
+    ProducersQuery,
+    UnreadFacts,
+    UnreadQuery,
+    UnreadQuestion,
+)
+from sprawl.groups.health.facts import NEAR_OFFSETS
 from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
@@ -34,9 +43,6 @@ _SAMPLE_SECONDS: Final = 120.0
 _NEW_SECONDS: Final = 600.0
 """Age that an answer has in the line before the first question."""
 _URGENCY: Final = 100
-
-AskNode = Callable[[int, str, Mapping[str, Any]], Awaitable[Any]]
-"""Calls an internal method of any node. Raises `ApiError`, `ClientError`."""
 
 
 class UnreadPart(NamedTuple):
@@ -63,9 +69,9 @@ class _UnreadAnswer:
 
 
 class UnreadRecords:
-    def __init__(self, image: Callable[[], MetadataImage], ask: AskNode) -> None:
+    def __init__(self, image: Callable[[], MetadataImage], calls: NodeCalls) -> None:
         self._image = image
-        self._ask = ask
+        self._calls = calls
         self._answers: dict[UnreadPart, _UnreadAnswer] = {}
         self._keys: dict[tuple[str, int], tuple[float, KeySample]] = {}
         self.wanted_keys: Container[tuple[str, int]] = ()
@@ -115,9 +121,9 @@ class UnreadRecords:
         by_leader.pop(-1, None)
         return by_leader
 
-    async def _ask_leader(self, node: int, questions: Sequence[UnreadQuestion], now: float) -> None:
-        answered = await self._answer_of(node, UNREAD, {"questions": msgspec.to_builtins(questions)})
-        for question, facts in zip(questions, msgspec.convert(answered, list[UnreadFacts | None]), strict=False):
+    async def _ask_leader(self, node: int, questions: list[UnreadQuestion], now: float) -> None:
+        answered = await self._answer_of(node, UNREAD, UnreadQuery(questions))
+        for question, facts in zip(questions, answered, strict=False):
             if facts is None:
                 continue
             answer = self._answers[UnreadPart(question.topic, question.partition, question.offset)]
@@ -140,21 +146,21 @@ class UnreadRecords:
         ]
         if not waiting:
             return
-        producers: Collection[int | None] = list({facts.open_producer for _, facts in waiting})
+        producers = list({facts.open_producer for _, facts in waiting if facts.open_producer is not None})
         nodes = [node for node, broker in self._image().brokers.items() if broker.active]
-        asking = (self._answer_of(node, OPEN_TRANSACTIONS, {"producers": producers}) for node in nodes)
+        asking = (self._answer_of(node, OPEN_TRANSACTIONS, ProducersQuery(producers)) for node in nodes)
         transactions: dict[int | None, OpenTransaction] = {
             transaction.producer_id: transaction
             for answered in await asyncio.gather(*asking)
-            for transaction in msgspec.convert(answered, list[OpenTransaction])
+            for transaction in answered
         }
         for answer, facts in waiting:
             answer.facts = replace(facts, transaction=transactions.get(facts.open_producer))
 
-    async def _answer_of(self, node: int, method: str, arguments: Mapping[str, Any]) -> Any:
+    async def _answer_of(self, node: int, call: NodeCall[Q, list[A]], query: Q) -> list[A]:
         """Returns an empty list if the node is away, or is of an earlier release."""
         try:
-            return await self._ask(node, method, arguments)
+            return await self._calls.ask_node(node, call, query)
         except (ApiError, ClientError) as problem:
-            log.debug("node %d: no answer to the question %r, the next look asks again: %s", node, method, problem)
+            log.debug("node %d: no answer to the question %r, the next look asks again: %s", node, call.name, problem)
             return []

@@ -124,7 +124,7 @@ class Watch:
             services.image,
         )
         self.cluster = ClusterMetrics(registry, services.quorum, clock.wall_ms)
-        self._unread = UnreadRecords(services.image, services.monitoring.ask_node)
+        self._unread = UnreadRecords(services.image, services.metadata.calls)
         self.lag = GroupLagMetrics(registry, services.groups.consumer_lag, self._unread, clock.wall_ms)
         self.health = GroupHealth(
             registry, services.groups.service.coordinator, services.image, clock, services.metadata.events

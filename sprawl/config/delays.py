@@ -10,10 +10,6 @@ DELIVER_AFTER: Final = "sprawl.deliver.after.ms"
 LONGEST_DELAY_MS: Final = 10 * 366 * 86_400_000
 PROGRESS_GROUP: Final = "sprawl-delays-"
 """Beginning of the names of the groups whose offsets tell which records of a delay topic are delivered."""
-DUE: Final = "due-records"
-"""The request that asks a node for the waiting records of a delay topic."""
-WAITING_COUNT: Final = "waiting-count"
-"""The request by which the controller asks for their number."""
 
 
 def target_of(settings: Mapping[str, str]) -> str:

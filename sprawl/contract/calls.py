@@ -44,7 +44,7 @@ class NodeCall(Generic[Q, A]):
     """Timeout. Default: 2 s if several nodes are asked, 10 s for one node, 30 s for the controller."""
     lane: str = ""
     """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
-    variant: tuple[str, str] | None = None
+    variant: tuple[str, str | bool] | None = None
     """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
 
     @property

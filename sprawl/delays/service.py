@@ -7,11 +7,12 @@ import logging
 import posixpath
 from collections.abc import Awaitable, Callable, Iterator
 from heapq import nsmallest
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 from uuid import UUID
 
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.deliveries import DuePartition
 from sprawl.delays.copier import DelayCopier
 from sprawl.delays.copy_producer import CoordinatorLocator, CopyProducer
 from sprawl.delays.delay_index import DelayIndex
@@ -78,23 +79,23 @@ class DelayService:
             await self._follow(frozenset())
             await self._close_store()
 
-    async def due(self, topic: str, most: int, *, now: bool) -> list[dict[str, Any]]:
+    async def due(self, topic: str, most: int, *, now: bool) -> list[DuePartition]:
         """Describes the partitions of a topic that this node leads, each with its first `most` hours. With `now`, it
         then has their records delivered at once."""
         copiers = {led.partition: copier for led, copier in self.copiers.items() if led.topic == topic}
-        partitions: list[dict[str, Any]] = [
-            {
-                "id": index,
-                "records": copier.records,
-                "hours": nsmallest(most, copier.hours().items()),
-                "late_seconds": copier.late_seconds,
-                "problem": copier.problem,
-                "refused": copier.refused,
-            }
+        partitions = [
+            DuePartition(
+                id=index,
+                records=copier.records,
+                hours=nsmallest(most, copier.hours().items()),
+                late_seconds=copier.late_seconds,
+                problem=copier.problem,
+                refused=copier.refused,
+            )
             async for index, copier in in_turns(copiers.items(), 1)
         ]
         if now:
-            await asyncio.gather(*(_deliver_now(copiers[row["id"]], row) for row in partitions if not row["problem"]))
+            await asyncio.gather(*(_deliver_now(copiers[row.id], row) for row in partitions if not row.problem))
         return partitions
 
     def late(self) -> dict[str, str]:
@@ -201,9 +202,9 @@ class DelayService:
         self._store = self._runtime.open_kv(self._path)
 
 
-async def _deliver_now(copier: DelayCopier, described: dict[str, Any]) -> None:
+async def _deliver_now(copier: DelayCopier, described: DuePartition) -> None:
     """Adds a failure to the description of the copier's partition, because others may succeed."""
     try:
         await asyncio.wait_for(copier.deliver_now(), _ORDER_SECONDS)
     except (ApiError, TimeoutError) as problem:
-        described["problem"] = str(problem) or copier.problem or "its leader has not confirmed in time"
+        described.problem = str(problem) or copier.problem or "its leader has not confirmed in time"

@@ -9,12 +9,13 @@ coordinator therefore does not know them.
 
 from __future__ import annotations
 
-import enum
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
 from typing import Final
 
+from msgspec.structs import replace
+
+from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 from sprawl.groups.requests import Instant, StoredGroup, StoredMember
 from sprawl.groups.roster import GroupMember
 
@@ -22,37 +23,6 @@ KEPT: Final = 16
 NAMED: Final = 10
 """Limit of members listed by name per rebalance; the counts include all."""
 _REASON: Final = 200
-
-
-class RebalanceOutcome(enum.StrEnum):
-    UNDER_WAY = "under way"
-    DONE = "done"
-    INTERRUPTED = "interrupted"
-    """The next rebalance began before all members had their assignment."""
-
-
-@dataclass(frozen=True, slots=True)
-class RebalanceMember:
-    member_id: str
-    client_id: str
-    host: str
-
-
-@dataclass(frozen=True, slots=True)
-class Rebalance:
-    generation: int
-    """The generation that the rebalance led to, or would have."""
-    began_ms: int
-    reason: str
-    """Empty if the rebalance is known only from the log."""
-    outcome: RebalanceOutcome = RebalanceOutcome.UNDER_WAY
-    took_ms: int | None = None
-    """Time until the assignment was sent or the next rebalance began. None: under way, or known only from the log."""
-    members: int = 0
-    joined: int = 0
-    left: int = 0
-    who_joined: tuple[RebalanceMember, ...] = ()
-    who_left: tuple[RebalanceMember, ...] = ()
 
 
 class RebalanceHistory:
@@ -72,7 +42,7 @@ class RebalanceHistory:
     def begins(self, generation: int, reason: str, now: Instant) -> None:
         self._end(RebalanceOutcome.INTERRUPTED, now)
         self._began = now.monotonic_ms
-        self._past.append(Rebalance(generation, now.wall_ms, reason[:_REASON]))
+        self._past.append(Rebalance(generation, now.wall_ms, reason=reason[:_REASON]))
 
     def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
@@ -89,7 +59,7 @@ class RebalanceHistory:
             return
         if not self._past and stored.generation > 1:
             self._count(stored.members)  # the log no longer shows which of them joined with it
-        bare = Rebalance(stored.generation, stored.since_ms, "", RebalanceOutcome.DONE)
+        bare = Rebalance(stored.generation, stored.since_ms, outcome=RebalanceOutcome.DONE)
         self._past.append(self._counted(bare, stored.members))
 
     @property

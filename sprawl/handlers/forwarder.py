@@ -13,18 +13,16 @@ from dataclasses import dataclass, replace
 from typing import Any, Final, Generic, TypeVar
 from uuid import UUID
 
-from sprawl.calls.envelopes import CALL_API_KEY, call_envelope, opened_answer, opened_principal, packed_principal
+from sprawl.calls.envelopes import CALL_API_KEY, opened_principal, packed_principal
 from sprawl.calls.node_calls import NodeCalls
-from sprawl.contract.calls import NodeCall
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
-from sprawl.quorum.controller_client import LANE, ControllerClient
+from sprawl.quorum.controller_client import ControllerClient
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
-from sprawl.security.access import Principal
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl.wire.peers import PeerConnections
@@ -40,8 +38,6 @@ _ELECTION_SECONDS: Final = 10.0
 """Time after which a client learns that there is no controller. Clients wait longer, and elections are shorter."""
 _LENGTH_BYTES: Final = 4
 _CORRELATION_ID: Final = 0
-_RPC_TIMEOUT: Final = 30.0
-_RPC_SEARCH_TIMEOUT: Final = 10.0
 P = TypeVar("P")
 A = TypeVar("A")
 NOBODY: Final = -1
@@ -214,26 +210,6 @@ class EnvelopeHandlers(ApiHandlers):
             peer=None,
             passed_on=True,
         )
-
-
-async def ask_controller(
-    controller: ControllerClient, principal: Principal, host: str, name: str, *, lane: str = LANE, **given: Any
-) -> Any:
-    """A request that takes long needs its own `lane`, or it holds up all others. Raises `ApiError`, `ClientError`."""
-    request = envelope_of(principal, host, name, given)
-    return result_of(
-        await controller.ask(
-            request, expect=EnvelopeResponse, timeout=_RPC_TIMEOUT, lane=lane, search_timeout=_RPC_SEARCH_TIMEOUT
-        )
-    )
-
-
-def envelope_of(principal: Principal, host: str, name: str, given: Mapping[str, Any]) -> EnvelopeRequest:
-    return call_envelope(NodeCall[Any, Any](name), given, principal, host)
-
-
-def result_of(answer: EnvelopeResponse) -> Any:
-    return opened_answer(NodeCall[Any, Any](""), answer)
 
 
 MOVED: Final = frozenset(

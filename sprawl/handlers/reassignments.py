@@ -6,20 +6,17 @@ The active controller answers for each partition. An accepted move has begun; th
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable
 from itertools import groupby
-from typing import Any, Final, cast
-from uuid import UUID
+from typing import cast
 
 from sprawl.handlers.api import ApiHandlers, api
-from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.handlers.served_by import ActiveController
 from sprawl.quorum.controller import Controller
-from sprawl.quorum.elections import HANDOVER_SECONDS, Election, ElectionType, Reassignment, elections, under_way
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.security.access import Authorizer, Operation, Principal, Requester
+from sprawl.quorum.elections import Election, ElectionType, Reassignment, elections, under_way
+from sprawl.quorum.image import MetadataImage
+from sprawl.security.access import Authorizer, Operation
 from sprawl.wire.dispatch import RequestContext
-from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -28,7 +25,6 @@ from sprawl_protocol.messages import (
     ElectLeadersRequest,
     ElectLeadersResponse,
     ElectLeadersResponsePartitionResult,
-    EnvelopeResponse,
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
     OngoingPartitionReassignment,
@@ -37,8 +33,6 @@ from sprawl_protocol.messages import (
     ReassignableTopicResponse,
     ReplicaElectionResult,
 )
-
-HANDOVER: Final = "hand-over"
 
 
 class ReassignmentHandlers(ApiHandlers):
@@ -125,29 +119,3 @@ class ReassignmentHandlers(ApiHandlers):
 
 def _said(outcome: ApiError | None) -> tuple[int, str | None]:
     return (int(ErrorCode.NONE), None) if outcome is None else (int(outcome.code), outcome.message)
-
-
-class LeaderHandover:
-    """Sends the controller's request to hand over partitions to the node that leads them (`quorum/handover.py`)."""
-
-    def __init__(
-        self, me: int, peers: PeerConnections, here: Callable[[list[TopicIdPartition]], Awaitable[None]]
-    ) -> None:
-        """`here` hands over partitions that this node leads."""
-        self._me = me
-        self._peers = peers
-        self._here = here
-
-    async def ask(self, broker: int, partitions: list[TopicIdPartition]) -> None:
-        """Raises `ApiError`, `ClientError`."""
-        if broker == self._me:
-            await self._here(partitions)
-            return
-        arguments = {"partitions": [(str(topic_id), index) for topic_id, index in partitions]}
-        request = envelope_of(Principal("Node", str(self._me)), "", HANDOVER, arguments)
-        result_of(
-            await self._peers.request(broker, request, expect=EnvelopeResponse, timeout=HANDOVER_SECONDS, lane=HANDOVER)
-        )
-
-    async def serve(self, _: Requester, given: Mapping[str, Any]) -> None:
-        await self._here([(UUID(topic_id), int(index)) for topic_id, index in given["partitions"]])

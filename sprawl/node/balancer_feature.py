@@ -5,6 +5,15 @@ from __future__ import annotations
 from collections.abc import Coroutine, Mapping
 from typing import Any
 
+from sprawl.contract.balancer import (
+    APPROVE,
+    BALANCER_STATE,
+    FORECAST,
+    MOVES,
+    PAUSE,
+    PLAN_MOVES,
+    UNDO_MOVES,
+)
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.healing.healing import Healing
@@ -53,9 +62,14 @@ class BalancerFeature(NodeFeature):
             (lambda: None) if monitor is None else monitor.outlook,
             self.scaling.looked,
         )
-        access, rpc = metadata.authorizer, metadata.internal_rpc
-        rpc.add("balancer", Orders(self.service, self.scaling, access).do)
-        rpc.add("forecast", ForecastQueries(monitor, node.image, access).do)
+        orders = Orders(self.service, self.scaling, metadata.authorizer)
+        metadata.calls.serve(BALANCER_STATE, orders.state)
+        metadata.calls.serve(PLAN_MOVES, orders.plan)
+        metadata.calls.serve(PAUSE, orders.pause)
+        metadata.calls.serve(APPROVE, orders.approve)
+        metadata.calls.serve(UNDO_MOVES, orders.undo)
+        metadata.calls.serve(MOVES, orders.history)
+        metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
 
     def _new_healing(self) -> Healing:
         config = self._config

@@ -7,7 +7,9 @@ import logging
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.config.delays import DUE, WAITING_COUNT, target_of
+from sprawl.config.delays import target_of
+from sprawl.contract.deliveries import DUE, WAITING_COUNT, DuePartition, DueQuery
+from sprawl.contract.topics import OneTopic
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
@@ -37,24 +39,23 @@ class DelaysFeature(NodeFeature):
         self._authorizer = metadata.authorizer
         self._audit = metadata.audit
         node.quorum.subscribe(lambda before, after: self._changed.set())
-        metadata.internal_rpc.add(DUE, self._due, any_node=True)
-        metadata.internal_rpc.add(WAITING_COUNT, self._waiting_count, any_node=True)
+        metadata.calls.serve(DUE, self._due)
+        metadata.calls.serve(WAITING_COUNT, self._waiting_count)
 
-    async def _due(self, requester: Requester, fields: Mapping[str, Any]) -> list[dict[str, Any]]:
+    async def _due(self, requester: Requester, query: DueQuery) -> list[DuePartition]:
         """Describes the partitions of a delay topic that this node leads. With `now`, it then has their records
         delivered at once. Raises `ApiError`."""
-        name = str(fields["topic"])
-        now = bool(fields["now"])
+        name, now = query.topic, query.now
         check_access(self._authorizer, requester, Operation.ALTER if now else Operation.DESCRIBE, topic(name))
-        partitions = [] if self.service is None else await self.service.due(name, int(fields["most"]), now=now)
-        if now and (done := [f"{name}-{row['id']}" for row in partitions if not row["problem"]]):
+        partitions = [] if self.service is None else await self.service.due(name, query.most, now=now)
+        if now and (done := [f"{name}-{row.id}" for row in partitions if not row.problem]):
             self._audit.done(requester, "records-delivered", done)
         return partitions
 
-    async def _waiting_count(self, _: Requester, fields: Mapping[str, Any]) -> list[tuple[int, int | None]]:
+    async def _waiting_count(self, _: Requester, query: OneTopic) -> list[tuple[int, int | None]]:
         """Counts the waiting records of each led partition. The controller asks, after its own check of access."""
         copiers = {} if self.service is None else self.service.copiers
-        return [(led.partition, copier.records) for led, copier in copiers.items() if led.topic == fields["topic"]]
+        return [(led.partition, copier.records) for led, copier in copiers.items() if led.topic == query.topic]
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"delays": self._run()}

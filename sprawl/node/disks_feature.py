@@ -17,8 +17,9 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import closing
 from typing import Any, Final
 
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.loads import DISK, DiskFigures
 from sprawl.gossip.sync_times import DiskComparison, SyncGauge
-from sprawl.handlers.local_queries import DISK
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
@@ -58,7 +59,7 @@ class DisksFeature(NodeFeature):
         """Set if gossip should tell the sync time at once."""
         self.days_until_full: Callable[[], float | None] = lambda: None
         """Set by the monitoring. Returns infinity if the disk does not fill, and None if that is not known yet."""
-        metadata.internal_rpc.add(DISK, self._describe, any_node=True)
+        metadata.calls.serve(DISK, self._describe)
 
     @property
     def sync_ms(self) -> float | None:
@@ -81,7 +82,7 @@ class DisksFeature(NodeFeature):
         own_ms = times.pop(node, None)
         return SlowDisk(node, own_ms, times, noted_slow(image).get(node) if node in stepped_aside(image) else None)
 
-    async def _describe(self, requester: Requester, _: Mapping[str, Any]) -> dict[str, Any]:
+    async def _describe(self, requester: Requester, _: NoQuery) -> DiskFigures:
         """Raises `ApiError`."""
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
         logs, files = self._node.logs, self._node.runtime.files
@@ -90,15 +91,15 @@ class DisksFeature(NodeFeature):
         try:
             total, free = files.total_bytes(logs.directory), 0 if logs.full else files.free_bytes(logs.directory)
         except OSError as problem:
-            return {"unknown": f"cannot read the size of its disk: {problem}"}
-        return {
-            "path": files.absolute(logs.directory),
-            "used_bytes": total - free,
-            "free_bytes": free,
-            "fills": fills,
-            "days_until_full": days if fills else None,
-            "sync_ms": self.sync_ms,
-        }
+            return DiskFigures(unknown=f"cannot read the size of its disk: {problem}")
+        return DiskFigures(
+            path=files.absolute(logs.directory),
+            used_bytes=total - free,
+            free_bytes=free,
+            fills=fills,
+            days_until_full=days if fills else None,
+            sync_ms=self.sync_ms,
+        )
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"sync times": self._watch(), "sync probe": self._probe(), "slow disks": self._give_orders()}

@@ -6,11 +6,8 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from sprawl.handlers.forwarder import envelope_of, result_of
 from sprawl.quorum.image import ConfigKind
 from sprawl.reporting.producer_traffic import ProducerTraffic
-from sprawl.security.access import NODE, Principal, Requester
-from sprawl_protocol.messages import EnvelopeResponse
 
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
@@ -80,14 +77,6 @@ class NodeParts:
             return seen is not before and any(map(is_wanted, seen.values()))
 
         await self.quorum.until(has_topic)
-
-    async def ask_node(
-        self, node: int, name: str, given: Mapping[str, Any], seconds: float, lane: str, user: Requester | None = None
-    ) -> Any:
-        """Calls an internal method of another node, as this node or for a user. Raises `ApiError`, `ClientError`."""
-        principal = Principal(NODE, str(self.identity.node_id)) if user is None else user.principal
-        request = envelope_of(principal, "" if user is None else user.client_host, name, given)
-        return result_of(await self.peers.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane))
 
     async def ask_coordinator(self, node: int, request: Request, lane: str) -> Any:
         """Sends a request to any node, including this one. Raises `ApiError`, `ClientError`."""

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any, Final
+from uuid import UUID
 
 from sprawl.client.topic_client import EARLIEST, LATEST
 from sprawl.config.topics import WAIT_GROUPS
+from sprawl.contract.groups import BEFORE_SEEK, REBALANCE_NOW, REBALANCES, OneGroup, Rebalance, RebalanceQuery
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC
@@ -28,6 +30,7 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
+from sprawl.security.access import Operation, Requester, check_access, group
 from sprawl.share.settings import ResetPoint
 
 _NODE_SECONDS: Final = 5.0
@@ -73,6 +76,26 @@ class GroupsFeature(NodeFeature):
             lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),
             metadata.events.note,
         )
+        metadata.calls.serve(REBALANCES, self._rebalances)
+        metadata.calls.serve(REBALANCE_NOW, self._rebalance)
+        metadata.calls.serve(BEFORE_SEEK, self._before_seek)
+
+    async def _rebalances(self, requester: Requester, query: OneGroup) -> list[Rebalance]:
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))
+        return list(self.service.coordinator.classic_group(query.group).rebalance_history.past)
+
+    async def _rebalance(self, requester: Requester, query: RebalanceQuery) -> None:
+        """Starts a rebalance. Needs the right that LeaveGroup needs."""
+        check_access(self._metadata.authorizer, requester, Operation.READ, group(query.group))
+        await self.service.coordinator.rebalance(query.group, query.member)
+        removed = "" if query.member is None else f", and removed member {query.member}"
+        reason = f"{requester.principal} asked for a rebalance{removed}"
+        self._metadata.events.audit("group-rebalanced", f"group {query.group}", reason)
+
+    async def _before_seek(self, requester: Requester, query: OneGroup) -> list[tuple[UUID, int, int]]:
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))
+        saved = self.service.coordinator.before_seek(query.group)
+        return [(place.topic_id, place.partition, former.offset) for place, former in saved.items()]
 
     async def _let_retention_wait(self) -> None:
         await self._node.until_topic(lambda settings: settings.get(WAIT_GROUPS))

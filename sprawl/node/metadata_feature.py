@@ -8,15 +8,15 @@ from typing import Any
 
 from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.broker import BrokerConfig
+from sprawl.contract.nodes import HANDOVER, RESERVE_NODE_IDS, HandedPartitions, WantedNodeIds
 from sprawl.coordinators.topic import WaitUntilApplied
 from sprawl.events.event_log import Audit, EventLog, EventTopic
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.brokers import BrokerHandlers
 from sprawl.handlers.cluster import ClusterHandlers, QuorumHandlers
 from sprawl.handlers.configs import ConfigHandlers
-from sprawl.handlers.forwarder import ask_controller
 from sprawl.handlers.metadata import MetadataHandlers
-from sprawl.handlers.reassignments import HANDOVER, LeaderHandover, ReassignmentHandlers
+from sprawl.handlers.reassignments import ReassignmentHandlers
 from sprawl.handlers.topics import GrowthCheck, TopicHandlers
 from sprawl.healing.healing import RingPlacement
 from sprawl.internal_topics.common_topic import TopicDependencies
@@ -26,7 +26,7 @@ from sprawl.quorum.brokers import weight_of
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.controller_client import AnyController, ControllerClient
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.quorum.node_ids import RESERVE_NODE_IDS, reserve
+from sprawl.quorum.node_ids import reserve
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.leader_hints import LeaderHints
@@ -45,13 +45,12 @@ class MetadataFeature(NodeFeature):
         placement = RingPlacement(
             lambda: quorum.proposed, host_label, lambda broker: weight_of(quorum.proposed, broker, weight)
         )
-        handover = LeaderHandover(node.identity.node_id, node.peers, hand_over)
-        self.controller = Controller(quorum, node.settings, runtime, placement, step_down=handover.ask)
+        self.controller = Controller(quorum, node.settings, runtime, placement, step_down=self._step_down)
         self.controller_client = ControllerClient(quorum, node.peers, node.serve_here, runtime.clock)
         self.any_controller = AnyController(quorum, self.controller, self.controller_client)
-        self.calls = self.internal_rpc = NodeCalls(quorum, node.peers, self.controller_client)
-        self.internal_rpc.add(HANDOVER, handover.serve, any_node=True)
-        self.internal_rpc.add(RESERVE_NODE_IDS, self._reserve_node_ids, any_node=True)
+        self.calls = NodeCalls(quorum, node.peers, self.controller_client)
+        self.calls.serve(HANDOVER, lambda _, query: hand_over(query.partitions))
+        self.calls.serve(RESERVE_NODE_IDS, self._reserve_node_ids)
         self.endpoints = Endpoints(
             node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)
         )
@@ -88,13 +87,17 @@ class MetadataFeature(NodeFeature):
             TopicHandlers(controller, image, node.settings, access, settled, mutations, check_may_grow),
         )
 
-    async def _reserve_node_ids(self, requester: Requester, fields: Mapping[str, Any]) -> Any:
+    async def _step_down(self, leader: int, partitions: list[TopicIdPartition]) -> None:
+        """Raises `ApiError`, `ClientError`."""
+        await self.calls.ask_node(leader, HANDOVER, HandedPartitions(partitions))
+
+    async def _reserve_node_ids(self, requester: Requester, query: WantedNodeIds) -> int:
         """Returns the first id. The joining machine knows only this node. Raises `ApiError`, `ClientError`."""
-        quorum, count = self._node.quorum, int(fields["count"])
+        quorum = self._node.quorum
         if not quorum.leading:
-            return await ask_controller(self.controller_client, requester.principal, "", RESERVE_NODE_IDS, count=count)
+            return await self.calls.ask_controller(RESERVE_NODE_IDS, query, requester)
         quorum.check_in_charge()
-        first, record = reserve(quorum.proposed, count)
+        first, record = reserve(quorum.proposed, query.count)
         await quorum.propose([record])
         return first
 

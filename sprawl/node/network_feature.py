@@ -17,7 +17,7 @@ from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
-from sprawl.handlers.reassignments import HANDOVER
+from sprawl.contract.nodes import HANDOVER, PROBE, UNREACHABLE_BROKERS, PaddedProbe, UnreachableBrokers
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
@@ -37,12 +37,9 @@ log = logging.getLogger(__name__)
 DOUBT_SECONDS: Final = 5.0
 """Time without a lease after which a node is isolated. The election of a controller takes less."""
 _STEP_SECONDS: Final = 0.5
-_PROBE_SECONDS: Final = 2.0
 _PADDING: Final = "." * 10_000
 """Fills more than one packet, also with jumbo frames."""
-_PROBE: Final = "probe"
-_REPORT: Final = "unreachable"
-_LANES_OF_CONTROL: Final = (following.LANE, lifecycle.LANE, HANDOVER, _REPORT)
+_LANES_OF_CONTROL: Final = (following.LANE, lifecycle.LANE, HANDOVER.lane, UNREACHABLE_BROKERS.lane)
 
 
 class NetworkFeature(NodeFeature):
@@ -59,8 +56,8 @@ class NetworkFeature(NodeFeature):
         self.cuts = NetworkCuts()
         """Empty on all nodes but the controller."""
         node.peers.on_failure = self._suspect
-        metadata.internal_rpc.add(_PROBE, _echo, any_node=True)
-        metadata.internal_rpc.add(_REPORT, self._take_report)
+        metadata.calls.serve(PROBE, _echo)
+        metadata.calls.serve(UNREACHABLE_BROKERS, self._take_report)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"isolation": self._watch_isolation(), "probes": self._probe_suspects(), "cuts": self._judge_cuts()}
@@ -151,7 +148,7 @@ class NetworkFeature(NodeFeature):
 
     async def _answers(self, broker: int) -> bool:
         try:
-            await self._node.ask_node(broker, _PROBE, {"padding": _PADDING}, _PROBE_SECONDS, _PROBE)
+            await self._metadata.calls.ask_node(broker, PROBE, PaddedProbe(_PADDING))
         except ApiError as refusal:
             log.debug("broker %d is reachable, but of an earlier version or still starting: %s", broker, refusal)
         except ClientError as problem:
@@ -160,23 +157,16 @@ class NetworkFeature(NodeFeature):
         return True
 
     async def _report(self) -> None:
-        node = self._node
-        report = {"broker": node.identity.node_id, "unreachable": sorted(self._isolation.unreachable)}
-        if node.quorum.leading:
-            self._note_report(report)
-            return
+        report = UnreachableBrokers(self._node.identity.node_id, sorted(self._isolation.unreachable))
         try:
-            await node.ask_node(node.quorum.leader_id, _REPORT, report, _STEP_SECONDS, _REPORT)
+            await self._metadata.calls.ask_node(self._node.quorum.leader_id, UNREACHABLE_BROKERS, report)
         except (ApiError, ClientError) as problem:
             log.debug("the controller has not taken the report of unreachable brokers: %s", problem)
 
     # -- on the controller ------------------------------------------------------------------------------------------
 
-    async def _take_report(self, _: Requester, report: Mapping[str, Any]) -> None:
-        self._note_report(report)
-
-    def _note_report(self, report: Mapping[str, Any]) -> None:
-        self._judge.report(report["broker"], report["unreachable"], self._node.runtime.clock.monotonic())
+    async def _take_report(self, _: Requester, report: UnreachableBrokers) -> None:
+        self._judge.report(report.broker, report.unreachable, self._node.runtime.clock.monotonic())
         self._reported.set()
         self._judge_now()
 
@@ -215,5 +205,5 @@ class NetworkFeature(NodeFeature):
         return work_around(image, self.cuts, self._node.settings.leadership_rules(image), PARTITIONS_AT_ONCE)
 
 
-async def _echo(_: Requester, probe: Mapping[str, Any]) -> Mapping[str, Any]:
+async def _echo(_: Requester, probe: PaddedProbe) -> PaddedProbe:
     return probe

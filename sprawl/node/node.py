@@ -23,6 +23,7 @@ from sprawl import __version__
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secret_in
+from sprawl.contract.nodes import HANDOVER_SECONDS
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.members import GossipMember
 from sprawl.handlers.api_versions import ApiVersionsHandlers
@@ -37,7 +38,6 @@ from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.quorum.addresses import AddressBook, speaks_tls
 from sprawl.quorum.bootstrap import Bootstrap
 from sprawl.quorum.controller_client import ServeHere
-from sprawl.quorum.elections import HANDOVER_SECONDS
 from sprawl.quorum.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
 from sprawl.quorum.metadata_log import MetadataLog, metadata_topic_config
 from sprawl.quorum.quorum import MetadataQuorum, QuorumDependencies

@@ -10,10 +10,11 @@ from typing import Any, Final
 
 from sprawl.any_node.fetch import AnyNodeFetches
 from sprawl.any_node.produce import AnyNodeProduce
-from sprawl.any_node.relay import RELAY, NodeRelays, open_relay
+from sprawl.any_node.relay import NodeRelays, open_relay
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.nodes import RELAY
 from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
@@ -94,7 +95,7 @@ class RecordsFeature(NodeFeature):
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
         self.read_scheduler = ReadScheduler()
-        metadata.internal_rpc.add(RELAY, open_relay, any_node=True)
+        metadata.calls.serve(RELAY, open_relay)
         self._by_rack = config.replica_selector_class is ReplicaSelector.RACK_AWARE
         self._build_upkeep(unwritten)
 

@@ -84,7 +84,7 @@ class Services(NodeParts):
         sql = self.sql = SqlFeature(self, registry, tables)
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
-        monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, shares, groups, transactions)
+        monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, transactions)
         self.diagnosis = DiagnosisFeature(self, metadata)
         serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (

@@ -10,16 +10,26 @@ from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any
 
 from sprawl.any_node.shares import AnyNodeShares
+from sprawl.contract.deliveries import (
+    DELIVERIES,
+    WAITING,
+    DeliveryCount,
+    PartitionDeliveries,
+    WaitingQuery,
+    WaitingRecord,
+)
+from sprawl.contract.groups import OneGroup
 from sprawl.contract.queues import ACKNOWLEDGE_RECEIPTS
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.forwarder import Forwarder
-from sprawl.handlers.key_promises import KeyPromises
 from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.handlers.share_groups import ShareStateHandlers
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.key_promises import KeyPromises
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.security.access import Operation, Requester, check_access, group, topic
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.receipt_handler import ReceiptHandler
 from sprawl.share.settings import TOPIC, ShareSettings, ShareStateSettings
@@ -43,7 +53,9 @@ class SharesFeature(NodeFeature):
             KeyedLog(TOPIC, records.router, clock),
         )
         self.states = ShareStateClient(self.state.topic, node.ask_coordinator)
-        self.key_promises = KeyPromises(metadata.topic_dependencies, self.states, node.runtime.in_thread)
+        self.key_promises = KeyPromises(
+            metadata.topic_dependencies, metadata.calls, self.states, node.runtime.in_thread
+        )
         self.dead_letters = DeadLetterQueue(
             metadata.topic_dependencies, node.present, node.settings.log_config, node.runtime.in_thread
         )
@@ -68,7 +80,33 @@ class SharesFeature(NodeFeature):
             node.runtime.in_thread,
         )
         metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, ReceiptHandler(self.partitions, metadata.authorizer).acknowledge)
+        metadata.calls.serve(DELIVERIES, self._deliveries)
+        metadata.calls.serve(WAITING, self._waiting)
+        self._in_thread = node.runtime.in_thread
         self._tasks: set[asyncio.Task[None]] = set()
+
+    async def _deliveries(self, requester: Requester, query: OneGroup) -> list[PartitionDeliveries]:
+        check_access(self._access, requester, Operation.DESCRIBE, group(query.group))
+        return [
+            PartitionDeliveries(
+                topic_name,
+                index,
+                summary.locked,
+                None if summary.oldest_lock_ms is None else summary.oldest_lock_ms / 1000,
+                [DeliveryCount(count, records) for count, records in summary.by_count.items()],
+            )
+            for group_id, topic_name, index, summary in self.partitions.summaries()
+            if group_id == query.group
+        ]
+
+    async def _waiting(self, requester: Requester, query: WaitingQuery) -> list[WaitingRecord]:
+        """Returns the records that wait. Needs the right to read their topics, because it tells the keys."""
+        check_access(self._access, requester, Operation.DESCRIBE, group(query.group))
+        records = []
+        for share in self.partitions.of_group(query.group):
+            check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
+            records += await share.waiting(query.most, self._in_thread)
+        return records
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Runs work that outlasts a request, until it ends or the node stops."""

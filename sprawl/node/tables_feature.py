@@ -8,6 +8,8 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
+from sprawl.contract.nodes import COMMIT_TABLE
+from sprawl.contract.topics import OneTopic
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -23,7 +25,6 @@ from sprawl.tables.unwritten_records import UnwrittenRecords
 if TYPE_CHECKING:
     from sprawl.tables.node_tables import NodeTables
 
-_CATCH_UP: Final = "tables"
 _SECONDS: Final = 10.0
 
 
@@ -42,7 +43,8 @@ class TablesFeature(NodeFeature):
         self._begun = asyncio.Event()
         self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
         self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
-        metadata.internal_rpc.add(_CATCH_UP, self._catch_up, any_node=True)
+        self._calls = metadata.calls
+        self._calls.serve(COMMIT_TABLE, self._catch_up)
         self._changed = asyncio.Event()
         node.quorum.subscribe(lambda before, after: self._changed.set())
 
@@ -70,7 +72,7 @@ class TablesFeature(NodeFeature):
             self.cluster,
             self._registry.record_schemas,
             self._note,
-            self._ask_node,
+            lambda writer, topic: self._calls.ask_node(writer, COMMIT_TABLE, OneTopic(topic)),
             node.open_store or open_table_store,
         )
         self._begun.set()
@@ -88,14 +90,10 @@ class TablesFeature(NodeFeature):
             await set_within(self._begun, _SECONDS)
         return self.service
 
-    async def _ask_node(self, node: int, topic: str) -> None:
-        """Asks the node that writes a table for a commit. Raises `ApiError`, `ClientError`."""
-        await self._node.ask_node(node, _CATCH_UP, {"topic": topic}, _SECONDS, _CATCH_UP)
-
-    async def _catch_up(self, requester: Requester, arguments: Mapping[str, Any]) -> None:
+    async def _catch_up(self, requester: Requester, query: OneTopic) -> None:
         """Raises `ApiError`, `ClientError`."""
         tables = await self.begun()
         if tables is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(_SECONDS):
-                    await tables.catch_up_here(arguments["topic"])
+                    await tables.catch_up_here(query.topic)

@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.loads import BACKUP, NodeBackup
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.partitions.manager import PartitionManager
 from sprawl.quorum.image import TIER_TOPIC
 from sprawl.routing.router import Router
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.tables.unwritten_records import UnwrittenRecords
 
 if TYPE_CHECKING:
@@ -32,6 +36,8 @@ class TiersFeature(NodeFeature):
         surely_leading: Callable[[], bool],
     ) -> None:
         self._open_store = node.open_store
+        self._authorizer = metadata.authorizer
+        metadata.calls.serve(BACKUP, self._backup)
         self.service: TierService | None = None
         """None if this cluster has no tier."""
         if not node.config.remote_log_storage_system_enable:
@@ -51,6 +57,10 @@ class TiersFeature(NodeFeature):
             surely_leading,
             unwritten.begin,
         )
+
+    async def _backup(self, requester: Requester, _: NoQuery) -> NodeBackup | None:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return None if self.service is None else replace(self.service.backup, left_out=())
 
     def segments(self, topic_id: UUID, partition: int) -> Sequence[Entry]:
         """Returns the segments of a partition in the tier, in order."""

@@ -3,44 +3,34 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final
+from typing import Final
 
-import msgspec
+from sprawl.contract.loads import ClusterBackup, NodeBackup
 
-from sprawl.reporting.backup import NodeBackup
-
-NO_BACKUP: Final[Mapping[str, Any]] = {
-    "enabled": False,
-    "age_seconds": None,
-    "unknown": "the cluster has no cloud tier",
-    "oldest": None,
-    "target_seconds": None,
-    "overdue": False,
-    "topics_without_backup": [],
-}
+NO_BACKUP: Final = ClusterBackup(enabled=False, unknown="the cluster has no cloud tier")
 
 
 def backup_row(
-    answers: Mapping[int, Any], needed: Iterable[int], leaderless: Iterable[str], left_out: Iterable[str]
-) -> dict[str, Any]:
+    answers: Mapping[int, NodeBackup | None], needed: Iterable[int], leaderless: Iterable[str], left_out: Iterable[str]
+) -> ClusterBackup:
     """Joins the answers of the nodes. A node without a cloud tier answers None.
 
     `needed`: the nodes that must answer. `leaderless`: tiered partitions without a leader, whose age no node knows.
     """
-    parts = {node: msgspec.convert(answer, NodeBackup) for node, answer in answers.items() if answer is not None}
+    parts = {node: answer for node, answer in answers.items() if answer is not None}
     unknown = [f"broker {node} does not tell its part" for node in sorted(needed) if node not in parts]
     unknown += [f"{name} has no leader" for name in leaderless]
     unknown += [f"broker {node}: {part.unknown}" for node, part in sorted(parts.items()) if part.unknown]
     oldest = max(parts.values(), key=lambda part: part.age_seconds, default=None)
     if oldest is None:
-        return dict(NO_BACKUP)
+        return NO_BACKUP
     more = f", and {len(unknown) - 1} more" if len(unknown) > 1 else ""
-    return {
-        "enabled": True,
-        "age_seconds": None if unknown else round(oldest.age_seconds, 1),
-        "unknown": unknown[0] + more if unknown else None,
-        "oldest": None if unknown else oldest.oldest,
-        "target_seconds": oldest.target_seconds,
-        "overdue": any(part.is_overdue for part in parts.values()),
-        "topics_without_backup": sorted(left_out),
-    }
+    return ClusterBackup(
+        enabled=True,
+        age_seconds=None if unknown else round(oldest.age_seconds, 1),
+        unknown=unknown[0] + more if unknown else None,
+        oldest=None if unknown else oldest.oldest,
+        target_seconds=oldest.target_seconds,
+        overdue=any(part.is_overdue for part in parts.values()),
+        topics_without_backup=tuple(sorted(left_out)),
+    )

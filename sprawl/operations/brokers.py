@@ -9,13 +9,17 @@ from __future__ import annotations
 from asyncio.tasks import sleep
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
+from msgspec import structs
+
+from sprawl.contract.brokers import BrokerDescription, BrokerDirectory
 from sprawl.contract.deleted_topics import DELETED_TOPICS
+from sprawl.contract.partitions import ListedPartition
 from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import alter_settings, describe_settings
-from sprawl.operations.disks import disks_of
+from sprawl.operations.disks import Disk, disks_of
 from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
@@ -34,32 +38,24 @@ _STALLED_LOOKS: Final = 20
 """Looks without progress, after which the reason is looked for."""
 
 
-async def describe_broker(cluster: ClusterQueries, broker: int) -> dict[str, Any]:
-    """Describes a broker. Values that only the broker itself knows are empty if it is not active. Raises
-    `ClusterRefusedError`."""
+async def describe_broker(cluster: ClusterQueries, broker: int) -> BrokerDescription:
+    """Raises `ClusterRefusedError`."""
     rows = await list_brokers(cluster)
-    listed = next((row for row in rows if row["id"] == broker), None)
+    listed = next((row for row in rows if row.id == broker), None)
     if listed is None:
-        raise _unknown(broker, [row["id"] for row in rows])
-    listed["machine"] = (await known_machines(cluster, rows)).get(broker)
-    if listed["state"] != "active":
-        return {**listed, "settings": {}, "directories": []}
-    settings = await describe_settings(cluster, "broker", str(broker), everything=False)
-    return {
-        **listed,
-        "settings": {row.name: row.value for row in settings},
-        "directories": [
-            {
-                "path": disk.path,
-                "state": "failed" if disk.failed else "ok",
-                "partitions": len(disk.held),
-                "bytes": sum(replica.size for replica in disk.held),
-                "total": disk.total,
-                "usable": disk.usable,
-            }
-            for disk in await disks_of(cluster, broker)
-        ],
-    }
+        raise _unknown(broker, [row.id for row in rows])
+    machines = await known_machines(cluster, rows)
+    description = BrokerDescription(**structs.asdict(listed), machine=machines.get(broker))
+    if listed.is_active:
+        settings = await describe_settings(cluster, "broker", str(broker), everything=False)
+        description.settings = {setting.name: setting.value for setting in settings}
+        description.directories = [_directory(disk) for disk in await disks_of(cluster, broker)]
+    return description
+
+
+def _directory(disk: Disk) -> BrokerDirectory:
+    size = sum(replica.size for replica in disk.held)
+    return BrokerDirectory(disk.path, "failed" if disk.failed else "ok", len(disk.held), size, disk.total, disk.usable)
 
 
 async def drain(cluster: ClusterQueries, brokers: Sequence[int], watch: Callable[[int, int, str], None] | None) -> None:
@@ -142,7 +138,7 @@ async def resume(cluster: ClusterQueries, drained: Sequence[int]) -> bool:
     return bool(returning)
 
 
-async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute: bool) -> list[dict[str, Any]]:
+async def unregister(cluster: ClusterQueries, stopped: Sequence[int], *, execute: bool) -> list[ListedPartition]:
     """Removes brokers that have stopped for good. Returns the partitions with replicas on them, which need new ones.
 
     Raises `ClusterRefusedError`, also if one of the brokers is active.

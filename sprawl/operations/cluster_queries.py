@@ -12,6 +12,7 @@ from typing import Any, Protocol, TypeVar
 import typing_extensions
 
 from sprawl.contract.alerts import Alert
+from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
 
@@ -81,14 +82,14 @@ class ClusterQueries(Protocol):
         """
         ...
 
-    async def loads(self) -> list[dict[str, Any]] | None:
+    async def loads(self) -> list[LoadRow] | None:
         """Returns the load of each node, as `GET /v1/load` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.
         """
         ...
 
-    async def backup(self) -> dict[str, Any] | None:
+    async def backup(self) -> ClusterBackup | None:
         """Returns the backup's age, as `GET /v1/backup` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.

@@ -12,8 +12,11 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
+from msgspec import UNSET
+
+from sprawl.contract.deliveries import ReturnedLetter
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import DENIED, NOT_FOUND, PARTIAL, ClusterRefusedError, must_succeed
 from sprawl.operations.offsets import Partition, leaders_of
@@ -130,14 +133,14 @@ class Return:
     """The record to send back; None if it cannot be sent back."""
     problem: str = ""
 
-    def row(self) -> dict[str, Any]:
-        return {
-            "id": self.letter.id,
-            "from": self.letter.came_from,
-            "into": self.into or None,
-            "why": self.letter.why,
-            "problem": self.problem or None,
-        }
+    def row(self, *, with_reason: bool) -> ReturnedLetter:
+        return ReturnedLetter(
+            id=self.letter.id,
+            origin=self.letter.came_from,
+            into=self.into or None,
+            why=self.letter.why if with_reason else UNSET,
+            problem=self.problem or None,
+        )
 
 
 async def read_letters(

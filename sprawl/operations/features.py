@@ -6,8 +6,9 @@ A level rises only after all brokers are upgraded, because older ones do not kno
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
+from sprawl.contract.brokers import FeatureLevel, LevelChange
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl_protocol.messages import (
@@ -22,42 +23,37 @@ _UPGRADE: Final = 1
 _DOWNGRADE: Final = 2
 
 
-async def list_features(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def list_features(cluster: ClusterQueries) -> list[FeatureLevel]:
     """Returns the level of each feature, and the levels that all brokers support."""
     ranges: dict[str, tuple[int, int]] = {}
     levels: dict[str, int] = {}
     request = ApiVersionsRequest(client_software_name="sprawl-admin", client_software_version="1")
     for broker in await cluster.brokers():
         answer = await cluster.ask(request, ApiVersionsResponse, broker)
-        levels = {each.name: each.max_version_level for each in answer.finalized_features}
+        levels = {feature.name: feature.max_version_level for feature in answer.finalized_features}
         for feature in answer.supported_features:
             least, most = ranges.get(feature.name, (feature.min_version, feature.max_version))
             ranges[feature.name] = max(least, feature.min_version), min(most, feature.max_version)
-    return [
-        {"name": name, "level": levels.get(name, 0), "lowest": least, "highest": most}
-        for name, (least, most) in sorted(ranges.items())
-    ]
+    return [FeatureLevel(name, levels.get(name, 0), least, most) for name, (least, most) in sorted(ranges.items())]
 
 
-async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[dict[str, Any]]:
+async def set_levels(cluster: ClusterQueries, wanted: Mapping[str, int], *, execute: bool) -> list[LevelChange]:
     """Returns the changes. Without any wanted level, each feature gets the highest."""
-    known = {feature["name"]: feature for feature in await list_features(cluster)}
+    known = {feature.name: feature for feature in await list_features(cluster)}
     for name in wanted:
         if name not in known:
             raise ClusterRefusedError(f"there is no feature {name}; there are: {', '.join(known)}", NOT_FOUND)
-    targets = wanted or {name: feature["highest"] for name, feature in known.items()}
+    targets = wanted or {name: feature.highest for name, feature in known.items()}
     plan = [
-        {"name": name, "level": known[name]["level"], "target": level}
-        for name, level in targets.items()
-        if level != known[name]["level"]
+        LevelChange(name, known[name].level, level) for name, level in targets.items() if level != known[name].level
     ]
     if not execute or not plan:
         return plan
     updates = [
         FeatureUpdateKey(
-            feature=change["name"],
-            max_version_level=change["target"],
-            upgrade_type=_UPGRADE if change["target"] > change["level"] else _DOWNGRADE,
+            feature=change.name,
+            max_version_level=change.target,
+            upgrade_type=_UPGRADE if change.target > change.level else _DOWNGRADE,
         )
         for change in plan
     ]

@@ -10,6 +10,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any, Final
 
+from msgspec import UNSET
+
+from sprawl.contract.groups import ConsumedPartition, GroupDescription, MemberRow, SharedPartition, ShareGroupRow
 from sprawl.contract.verdicts import Verdict
 from sprawl.groups.subscription import (
     CONSUMER_PROTOCOL_TYPE,
@@ -41,6 +44,8 @@ from sprawl_protocol.messages import (
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
     OffsetFetchResponse,
+    OffsetFetchResponseGroup,
+    OffsetFetchResponsePartition,
     OffsetFetchResponsePartitions,
     ShareGroupDescribeRequest,
     ShareGroupDescribeResponse,
@@ -286,57 +291,46 @@ async def _places(
 
 async def describe_group(
     cluster: ClusterQueries, name: str, *, share: bool = False, judged: bool = False
-) -> dict[str, Any]:
+) -> GroupDescription:
     """Describes the group and each of its partitions, in rows."""
     progress = await group_progress(cluster, name, share=share, judged=judged)
     readers = _assigned(progress.group)
-    rows = []
+    rows: list[ConsumedPartition | SharedPartition] = []
     for (topic, index), position in progress.positions.items():
-        row: dict[str, Any] = {"id": f"{topic}-{index}", "topic": topic, "partition": index}
+        place = f"{topic}-{index}", topic, index
         if progress.group.type == SHARE:
-            row |= {"start": position.offset, "lag": position.lag}
-        else:
-            reader = readers.get((topic, index))
-            row |= {
-                "committed": position.offset,
-                "end": position.end,
-                "lag": position.lag,
-                "epoch": position.epoch,
-                "member": None if reader is None else reader.id,
-                "client": None if reader is None else reader.client,
-                "host": None if reader is None else reader.host,
-            }
+            rows.append(SharedPartition(*place, position.offset, position.lag))
+            continue
+        row = ConsumedPartition(*place, position.offset, position.end, position.lag, position.epoch)
+        if (reader := readers.get((topic, index))) is not None:
+            row.member, row.client, row.host = reader.id, reader.client, reader.host
         rows.append(row)
-    return {
-        "name": name,
-        "state": progress.group.state,
-        "coordinator": progress.coordinator,
-        "members": len(progress.group.members),
-        "partitions": rows,
-        **({"verdicts": list(progress.verdicts), "unjudged": progress.unjudged or None} if judged else {}),
-    }
+    group, verdicts = progress.group, list(progress.verdicts)
+    return GroupDescription(
+        name, group.state, progress.coordinator, len(group.members), rows, verdicts, progress.unjudged or None
+    )
 
 
-async def list_members(cluster: ClusterQueries, name: str, *, share: bool = False) -> list[dict[str, Any]]:
+async def list_members(cluster: ClusterQueries, name: str, *, share: bool = False) -> list[MemberRow]:
     group = await existing_group(cluster, name, share=share)
     return [
-        {
-            "id": member.id,
-            **({} if group.type == SHARE else {"instance": member.instance}),
-            "client": member.client,
-            "host": member.host,
-            "partitions": [f"{topic}-{index}" for topic in sorted(member.assigned) for index in member.assigned[topic]],
-        }
-        for member in sorted(group.members, key=lambda each: each.id)
+        MemberRow(
+            id=member.id,
+            instance=UNSET if group.type == SHARE else member.instance,
+            client=member.client,
+            host=member.host,
+            partitions=[f"{topic}-{index}" for topic in sorted(member.assigned) for index in member.assigned[topic]],
+        )
+        for member in sorted(group.members, key=lambda member: member.id)
     ]
 
 
-async def list_share_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def list_share_groups(cluster: ClusterQueries) -> list[ShareGroupRow]:
     cluster.must_offer(ShareGroupDescribeRequest)
     rows = []
     async for broker, groups in groups_by_coordinator(cluster, SHARE):
-        rows += [{"name": group.group_id, "state": group.group_state, "coordinator": broker} for group in groups]
-    return sorted(rows, key=lambda row: str(row["name"]))
+        rows += [ShareGroupRow(group.group_id, group.group_state, broker) for group in groups]
+    return sorted(rows, key=lambda row: row.name)
 
 
 async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
@@ -361,10 +355,10 @@ async def delete_groups(cluster: ClusterQueries, groups: Sequence[str]) -> None:
 
 async def committed(
     cluster: ClusterQueries, coordinator: int, names: Sequence[str]
-) -> dict[str, dict[Partition, OffsetFetchResponsePartitions]]:
+) -> dict[str, dict[Partition, OffsetFetchResponsePartitions | OffsetFetchResponsePartition]]:
     """Returns the committed offsets of the groups that this broker still coordinates. Raises `ClusterRefusedError` if a
     single group is refused."""
-    groups: dict[str, Any] = {}
+    groups: dict[str, OffsetFetchResponseGroup | OffsetFetchResponse] = {}
     if cluster.version_of(OffsetFetchRequest) >= _SEVERAL_GROUPS:
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=name, topics=None) for name in names])
         answer = await cluster.ask(request, OffsetFetchResponse, coordinator, version=_NAMES_TOPICS)

@@ -43,6 +43,10 @@ class Placed:
     internal: bool = False
     """True for topics in which the cluster keeps its own state."""
 
+    @property
+    def name(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
 
 async def layout(cluster: ClusterQueries, *topics: str) -> list[Placed]:
     """Returns the partitions of these topics, or of all."""

@@ -8,8 +8,12 @@ from __future__ import annotations
 import posixpath
 import re
 from collections.abc import AsyncIterator, Container, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
+from msgspec import structs
+
+from sprawl.contract.brokers import ActiveBroker, BrokerRow, BrokerStatus, ClusterDescription, ListedBroker
+from sprawl.contract.groups import GroupRow
 from sprawl.contract.topics import ListedTopic
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
@@ -53,14 +57,9 @@ async def list_topics(cluster: ClusterQueries, *, internal: bool) -> list[Listed
     ]
 
 
-async def list_groups(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def list_groups(cluster: ClusterQueries) -> list[GroupRow]:
     return [
-        {
-            "name": group.group_id,
-            "state": group.group_state,
-            "type": group.group_type or "classic",
-            "protocol": group.protocol_type,
-        }
+        GroupRow(group.group_id, group.group_state, group.group_type or "classic", group.protocol_type)
         for group in await all_groups(cluster)
     ]
 
@@ -90,40 +89,46 @@ async def groups_by_coordinator(
         seen.update(group.group_id for group in answer.groups)
 
 
-async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[dict[str, Any]]:
-    """`placed`: the layout of partitions, if the caller has it."""
+async def list_brokers(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[BrokerRow]:
+    """Lists all registered brokers. `placed`: the layout of partitions, if the caller has it."""
     controller, brokers = await registered_brokers(cluster)
     if placed is None:
         placed = await layout(cluster)
     return [
-        {
-            "id": broker.broker_id,
-            "host": broker.host,
-            "port": broker.port,
-            "rack": broker.rack,
-            "state": "fenced" if broker.is_fenced else "active",
-            "controller": broker.broker_id == controller,
-            "leaders": led_by(placed, broker.broker_id),
-            "replicas": replicas_on(placed, broker.broker_id),
-        }
+        BrokerRow(
+            id=broker.broker_id,
+            host=broker.host,
+            port=broker.port,
+            rack=broker.rack,
+            state=broker_state(broker),
+            controller=broker.broker_id == controller,
+            leaders=led_by(placed, broker.broker_id),
+            replicas=replicas_on(placed, broker.broker_id),
+        )
         for broker in brokers
     ]
 
 
-async def list_broker_versions(cluster: ClusterQueries) -> list[dict[str, Any]]:
+def broker_state(broker: DescribeClusterBroker, silent: Container[int] = ()) -> BrokerStatus:
+    if broker.is_fenced:
+        return BrokerStatus.FENCED
+    return BrokerStatus.SILENT if broker.broker_id in silent else BrokerStatus.ACTIVE
+
+
+async def list_broker_versions(cluster: ClusterQueries) -> list[ListedBroker]:
     """Lists brokers with their version, and whether they are drained. Both are None if a broker does not tell them."""
-    rows = await list_brokers(cluster)
+    rows = [ListedBroker(*structs.astuple(broker)) for broker in await list_brokers(cluster)]
     for row in rows:
         settings: dict[str, str | None] = {}
         try:
-            if row["state"] == "active":
-                settings = await _broker_settings(cluster, row["id"], [_VERSION, _HOST, WEIGHT], answered_by=row["id"])
+            if row.is_active:
+                settings = await _broker_settings(cluster, row.id, [_VERSION, _HOST, WEIGHT], answered_by=row.id)
         except ClusterRefusedError as problem:
             if problem.exit_code != NOT_FOUND:
                 raise
-            row["state"] = "fenced"  # it has stopped since the list was made
-        row["version"] = settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
-        row["drained"] = None if (weight := settings.get(WEIGHT)) is None else float(weight) == 0
+            row.state = BrokerStatus.FENCED  # it has stopped since the list was made
+        row.version = settings.get(_VERSION) or (_FIRST_VERSION if _HOST in settings else None)
+        row.drained = None if (weight := settings.get(WEIGHT)) is None else float(weight) == 0
     return rows
 
 
@@ -163,25 +168,14 @@ async def active_brokers(cluster: ClusterQueries) -> list[int]:
     """Returns the brokers that are not fenced, also those that an older node hides behind one address."""
     if not cluster.offers(DescribeClusterRequest):
         return await cluster.brokers()
-    answer = await cluster.ask(DescribeClusterRequest(), DescribeClusterResponse)
-    must_succeed("cluster", answer)
-    return sorted(broker.broker_id for broker in answer.brokers)
+    return [broker.id for broker in (await describe_cluster(cluster)).brokers]
 
 
-async def describe_cluster(cluster: ClusterQueries) -> dict[str, Any]:
+async def describe_cluster(cluster: ClusterQueries) -> ClusterDescription:
     answer = await cluster.ask(DescribeClusterRequest(), DescribeClusterResponse)
     must_succeed("cluster", answer)
-    return {
-        "cluster_id": answer.cluster_id,
-        "controller": answer.controller_id,
-        "brokers": [
-            {
-                "id": broker.broker_id,
-                "host": broker.host,
-                "port": broker.port,
-                "rack": broker.rack,
-                "controller": broker.broker_id == answer.controller_id,
-            }
-            for broker in sorted(answer.brokers, key=lambda broker: broker.broker_id)
-        ],
-    }
+    brokers = [
+        ActiveBroker(broker.broker_id, broker.host, broker.port, broker.rack, broker.broker_id == answer.controller_id)
+        for broker in sorted(answer.brokers, key=lambda broker: broker.broker_id)
+    ]
+    return ClusterDescription(answer.cluster_id, answer.controller_id, brokers)

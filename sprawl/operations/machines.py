@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any
 
+from sprawl.contract.brokers import BrokerRow, ListedBroker
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import KINDS
 from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, ClusterRefusedError, must_succeed
@@ -27,28 +27,28 @@ def machine_names(machines: Mapping[int, BrokerMachine]) -> dict[int, str]:
     }
 
 
-async def machines_of(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -> dict[int, str]:
+async def machines_of(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> dict[int, str]:
     """Returns the machine of each of these rows of `list_brokers`, also of brokers that are down.
 
     Kafka and earlier versions name no machines, so the hosts of their addresses count. Raises `ClusterRefusedError`,
     also if such brokers share an address.
     """
-    keys = [machine_key(broker["id"]) for broker in brokers]
+    keys = [machine_key(broker.id) for broker in brokers]
     resource = DescribeConfigsResource(resource_type=KINDS["broker"], resource_name="", configuration_keys=keys)
     (result,) = (await cluster.ask(DescribeConfigsRequest(resources=[resource]), DescribeConfigsResponse)).results
     must_succeed("machines", result)
     labels = {setting.name: setting.value for setting in result.configs}
-    if not labels and len({(broker["host"], broker["port"]) for broker in brokers}) < len(brokers):
+    if not labels and len({(broker.host, broker.port) for broker in brokers}) < len(brokers):
         raise ClusterRefusedError("the brokers share one address, and do not name their machines: upgrade them")
     return machine_names(
         {
-            broker["id"]: BrokerMachine(broker["rack"] or "", labels.get(key) or broker["host"])
+            broker.id: BrokerMachine(broker.rack or "", labels.get(key) or broker.host)
             for broker, key in zip(brokers, keys, strict=True)
         }
     )
 
 
-async def known_machines(cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]]) -> dict[int, str]:
+async def known_machines(cluster: ClusterQueries, brokers: Sequence[BrokerRow]) -> dict[int, str]:
     """Returns the result of `machines_of`, or nothing if the cluster does not tell this user its machines."""
     try:
         return await machines_of(cluster, brokers)
@@ -58,11 +58,13 @@ async def known_machines(cluster: ClusterQueries, brokers: Sequence[Mapping[str,
         return {}
 
 
-async def list_brokers_with_machines(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def list_brokers_with_machines(cluster: ClusterQueries) -> list[ListedBroker]:
     """Lists brokers with version and machine. The machine is None if it is not known."""
     rows = await list_broker_versions(cluster)
     machines = await known_machines(cluster, rows)
-    return [{**row, "machine": machines.get(row["id"])} for row in rows]
+    for row in rows:
+        row.machine = machines.get(row.id)
+    return rows
 
 
 async def brokers_on(cluster: ClusterQueries, machine: str) -> list[int]:

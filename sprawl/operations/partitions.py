@@ -5,8 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from operator import attrgetter
-from typing import Any
 
+from sprawl.contract.partitions import (
+    ElectionOutcome,
+    ListedPartition,
+    PartitionHealth,
+    PartitionWithReplicas,
+    ReplicaPlan,
+    RunningMove,
+    StoredReplica,
+)
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
@@ -44,27 +52,23 @@ async def move(cluster: ClusterQueries, topic: str, targets: Mapping[int, Sequen
     )
 
 
-async def moves(cluster: ClusterQueries) -> list[dict[str, Any]]:
+async def moves(cluster: ClusterQueries) -> list[RunningMove]:
     """Returns the moves under way."""
     request = ListPartitionReassignmentsRequest(timeout_ms=cluster.timeout_ms)
     answer = await cluster.ask(request, ListPartitionReassignmentsResponse)
     must_succeed("cluster", answer)
     return [
-        {
-            "topic": topic.name,
-            "partition": partition.partition_index,
-            "replicas": [*partition.replicas],
-            "adding": [*partition.adding_replicas],
-            "removing": [*partition.removing_replicas],
-        }
+        RunningMove(
+            topic.name, moving.partition_index, moving.replicas, moving.adding_replicas, moving.removing_replicas
+        )
         for topic in answer.topics
-        for partition in topic.partitions
+        for moving in topic.partitions
     ]
 
 
 async def elect(
     cluster: ClusterQueries, topic: str | None, partition: int | None, *, unclean: bool
-) -> list[dict[str, Any]]:
+) -> list[ElectionOutcome]:
     """Elects the leader of a partition, or of all that need one. Returns the elections."""
     requested = None
     if topic is not None and partition is not None:
@@ -76,15 +80,12 @@ async def elect(
     must_all_succeed(
         ((f"{name}-{result.partition_id}", result) for name, result in results), ErrorCode.ELECTION_NOT_NEEDED
     )
-    return [
-        {"topic": name, "partition": result.partition_id, "elected": result.error_code == ErrorCode.NONE}
-        for name, result in results
-    ]
+    return [ElectionOutcome(name, result.partition_id, not result.error_code) for name, result in results]
 
 
 async def list_partitions(
     cluster: ClusterQueries, topics: Sequence[str], *, under_replicated: bool, offline: bool, broker: int | None
-) -> list[dict[str, Any]]:
+) -> list[ListedPartition]:
     """Returns the partitions that meet all given conditions. Those of internal topics are last."""
     return [
         row_of(partition)
@@ -95,7 +96,7 @@ async def list_partitions(
     ]
 
 
-async def describe_partition(cluster: ClusterQueries, topic: str, partition: int) -> dict[str, Any]:
+async def describe_partition(cluster: ClusterQueries, topic: str, partition: int) -> PartitionWithReplicas:
     place = await placed_at(cluster, topic, partition)
     start = end = None
     if place.leader >= 0:
@@ -103,30 +104,18 @@ async def describe_partition(cluster: ClusterQueries, topic: str, partition: int
         start = (await offsets_at(cluster, [part], EARLIEST))[part]
         end = (await offsets_at(cluster, [part], LATEST))[part]
     alive = await active_brokers(cluster)
-    replicas = []
-    for broker in place.replicas:
-        held = [
-            (disk.path, kept.size, kept.lag)
-            for disk in (await disks_of(cluster, broker) if broker in alive else [])
-            for kept in disk.held
-            if (kept.topic, kept.partition) == (topic, partition)
-        ]
-        path, size, lag = held[0] if held else (None, None, None)
-        replicas.append(
-            {
-                "broker": broker,
-                "leader": broker == place.leader,
-                "in_sync": broker in place.in_sync,
-                "bytes": size,
-                "lag": lag,
-                "directory": path,
-            }
-        )
-    facts = {key: value for key, value in row_of(place).items() if key not in ("replicas", "in_sync")}
-    return {**facts, "start": start, "end": end, "replicas": replicas}
+    replicas = [StoredReplica(broker, broker == place.leader, broker in place.in_sync) for broker in place.replicas]
+    for replica in replicas:
+        for disk in await disks_of(cluster, replica.broker) if replica.broker in alive else ():
+            for log in disk.held:
+                if (log.topic, log.partition) == (topic, partition):
+                    replica.directory, replica.bytes, replica.lag = disk.path, log.size, log.lag
+    return PartitionWithReplicas(
+        place.name, topic, partition, place.leader, place.leader_epoch, state_of(place), start, end, replicas
+    )
 
 
-async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Sequence[int]) -> list[dict[str, Any]]:
+async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Sequence[int]) -> list[ReplicaPlan]:
     """Returns the changes that a move would make."""
     place = await placed_at(cluster, topic, partition)
     alive = await active_brokers(cluster)
@@ -136,7 +125,7 @@ async def plan_move(cluster: ClusterQueries, topic: str, partition: int, to: Seq
     return [_move_row(place, to)]
 
 
-async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list[dict[str, Any]]:
+async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list[ReplicaPlan]:
     """Plans a new number of replicas for all partitions of a topic.
 
     Present replicas stay, the leader and those in sync first. New ones go to other racks, to other machines, and to the
@@ -145,7 +134,7 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
     placed = await layout(cluster)
     brokers = await list_brokers(cluster, placed=())
     machines = await known_machines(cluster, brokers)
-    racks = {broker["id"]: broker["rack"] for broker in brokers if broker["state"] == "active"}
+    racks = {broker.id: broker.rack for broker in brokers if broker.is_active}
     if count > len(racks):
         raise ClusterRefusedError(f"{count} replicas need as many active brokers, and there are {len(racks)}", CONFLICT)
     load = Counter(broker for partition in placed for broker in partition.replicas)
@@ -169,24 +158,18 @@ async def plan_replicas(cluster: ClusterQueries, topic: str, count: int) -> list
     return rows
 
 
-async def set_replicas(cluster: ClusterQueries, topic: str, count: int, *, execute: bool) -> list[dict[str, Any]]:
+async def set_replicas(cluster: ClusterQueries, topic: str, count: int, *, execute: bool) -> list[ReplicaPlan]:
     """Returns the partitions that get other replicas."""
     rows = await plan_replicas(cluster, topic, count)
     if execute and rows:
-        await move(cluster, topic, {row["partition"]: row["target"] for row in rows})
+        await move(cluster, topic, {row.partition: row.target for row in rows})
     return rows
 
 
-def _move_row(place: Placed, to: Sequence[int]) -> dict[str, Any]:
-    return {
-        "id": f"{place.topic}-{place.partition}",
-        "topic": place.topic,
-        "partition": place.partition,
-        "replicas": list(place.replicas),
-        "target": list(to),
-        "adding": [broker for broker in to if broker not in place.replicas],
-        "removing": [broker for broker in place.replicas if broker not in to],
-    }
+def _move_row(place: Placed, to: Sequence[int]) -> ReplicaPlan:
+    adding = [broker for broker in to if broker not in place.replicas]
+    removing = [broker for broker in place.replicas if broker not in to]
+    return ReplicaPlan(place.name, place.topic, place.partition, list(place.replicas), list(to), adding, removing)
 
 
 async def placed_at(cluster: ClusterQueries, topic: str, partition: int) -> Placed:
@@ -196,20 +179,14 @@ async def placed_at(cluster: ClusterQueries, topic: str, partition: int) -> Plac
     raise ClusterRefusedError(f"{topic} has no partition {partition}", NOT_FOUND)
 
 
-def row_of(each: Placed) -> dict[str, Any]:
-    return {
-        "id": f"{each.topic}-{each.partition}",
-        "topic": each.topic,
-        "partition": each.partition,
-        "leader": each.leader,
-        "epoch": each.leader_epoch,
-        "replicas": list(each.replicas),
-        "in_sync": list(each.in_sync),
-        "state": state_of(each),
-    }
+def row_of(place: Placed) -> ListedPartition:
+    replicas, in_sync = list(place.replicas), list(place.in_sync)
+    return ListedPartition(
+        place.name, place.topic, place.partition, place.leader, place.leader_epoch, replicas, in_sync, state_of(place)
+    )
 
 
-def state_of(each: Placed) -> str:
-    if each.leader < 0:
+def state_of(place: Placed) -> PartitionHealth:
+    if place.leader < 0:
         return "offline"
-    return "under-replicated" if len(each.in_sync) < len(each.replicas) else "ok"
+    return "under-replicated" if len(place.in_sync) < len(place.replicas) else "ok"

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
+from sprawl.contract.brokers import QuorumMember, QuorumOverview
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
 from sprawl_protocol.identifiers import text_of, uuid_of
@@ -47,37 +48,33 @@ async def last_known_voters(cluster: ClusterQueries) -> list[int]:
     return sorted(broker.broker_id for broker in answer.brokers)
 
 
-async def describe_quorum(cluster: ClusterQueries) -> dict[str, Any]:
+async def describe_quorum(cluster: ClusterQueries) -> QuorumOverview:
     state, nodes = await quorum_state(cluster)
     where = {node.node_id: _address_of(node) for node in nodes}
     end = max((voter.log_end_offset for voter in state.current_voters), default=0)
-    return {
-        "leader": state.leader_id,
-        "epoch": state.leader_epoch,
-        "committed": state.high_watermark,
-        "replicas": [
-            {
-                "node": replica.replica_id,
-                "directory": text_of(replica.replica_directory_id),
-                "role": "leader" if replica.replica_id == state.leader_id else role,
-                "end": replica.log_end_offset,
-                "lag": end - replica.log_end_offset if replica.log_end_offset >= 0 else None,
-                "address": where.get(replica.replica_id),
-            }
-            for role, replicas in (("voter", state.current_voters), ("observer", state.observers))
-            for replica in replicas
-        ],
-    }
+    members = [
+        QuorumMember(
+            node=replica.replica_id,
+            directory=text_of(replica.replica_directory_id),
+            role="leader" if replica.replica_id == state.leader_id else "voter" if votes else "observer",
+            end=replica.log_end_offset,
+            lag=end - replica.log_end_offset if replica.log_end_offset >= 0 else None,
+            address=where.get(replica.replica_id),
+        )
+        for votes, replicas in ((True, state.current_voters), (False, state.observers))
+        for replica in replicas
+    ]
+    return QuorumOverview(state.leader_id, state.leader_epoch, state.high_watermark, members)
 
 
 async def add_voter(cluster: ClusterQueries, node: int) -> None:
     replica = await _replica(cluster, node)
-    host, _, port = (replica["address"] or "").rpartition(":")
+    host, _, port = (replica.address or "").rpartition(":")
     request = AddRaftVoterRequest(
         cluster_id=None,
         timeout_ms=cluster.timeout_ms,
         voter_id=node,
-        voter_directory_id=uuid_of(replica["directory"]),
+        voter_directory_id=uuid_of(replica.directory),
         listeners=[Listener(name="PEER", host=host, port=int(port or 0))],
     )
     answer = await cluster.ask(request, AddRaftVoterResponse)
@@ -86,16 +83,16 @@ async def add_voter(cluster: ClusterQueries, node: int) -> None:
 
 async def remove_voter(cluster: ClusterQueries, node: int) -> None:
     replica = await _replica(cluster, node)
-    request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=uuid_of(replica["directory"]))
+    request = RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=uuid_of(replica.directory))
     answer = await cluster.ask(request, RemoveRaftVoterResponse)
     must_succeed(f"node {node}", answer)
 
 
-async def _replica(cluster: ClusterQueries, node: int) -> dict[str, Any]:
-    """Users name a node by its number. This looks up its directory id for the quorum."""
-    for replica in (await describe_quorum(cluster))["replicas"]:
-        if replica["node"] == node:
-            return dict(replica)
+async def _replica(cluster: ClusterQueries, node: int) -> QuorumMember:
+    """Finds a node in the quorum, which knows its members by id and directory."""
+    for replica in (await describe_quorum(cluster)).replicas:
+        if replica.node == node:
+            return replica
     raise ClusterRefusedError(f"node {node}: it does not follow the metadata; is it running?")
 
 

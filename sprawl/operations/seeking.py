@@ -7,11 +7,12 @@ offsets create a group.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote
 
+from sprawl.contract.groups import OffsetBeforeSeek, PlannedOffset, PlannedStart, UndoneOffset
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.groups import committed, refuse_if_busy, share_offsets
@@ -57,7 +58,7 @@ async def plan_seek(
     *,
     share: bool = False,
     only_committed: bool = False,
-) -> list[dict[str, Any]]:
+) -> list[PlannedOffset]:
     """Plans new offsets for these topics, or for all topics of the group.
 
     A topic may name partitions: `orders:0,2`. Positions outside of the log are moved to its nearest end. Without
@@ -85,7 +86,8 @@ async def plan_seek(
         raise ClusterRefusedError(f"group {group} has no offsets yet: name the topics", NOT_FOUND)
     begins, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
     at_time = {} if aim.timestamp is None else await offsets_at(cluster, parts, aim.timestamp)
-    rows = []
+    planned = PlannedStart if share else PlannedOffset
+    rows: list[PlannedOffset] = []
     for part in parts:
         now = places.get(part)
         if aim.timestamp is not None:
@@ -99,40 +101,31 @@ async def plan_seek(
         else:
             wanted = ends[part] if now is None else now
         target = min(max(wanted, begins[part]), ends[part])
-        rows.append(
-            {
-                "id": f"{part[0]}-{part[1]}",
-                "topic": part[0],
-                "partition": part[1],
-                "start" if share else "committed": now,
-                "target": target,
-                "lag": ends[part] - target,
-            }
-        )
+        rows.append(planned(f"{part[0]}-{part[1]}", *part, now, target, ends[part] - target))
     return rows
 
 
-async def undo_seek(cluster: HttpQueries, group: str, *, execute: bool) -> list[dict[str, Any]]:
-    """Plans the offsets that a group had before its last seek, and sets them. Raises `ClusterRefusedError`.
+def targets(plan: Iterable[PlannedOffset | UndoneOffset]) -> dict[Partition, int]:
+    return {(row.topic, row.partition): row.target for row in plan if row.target is not None}
 
-    A partition in which the group had no offset has the target None, and loses its offset. `before_seek` differs from
-    the target if the records at that offset are deleted by now.
-    """
-    saved = await cluster.http("GET", f"/v1/groups/{quote(group, safe='')}/seek")
+
+async def undo_seek(cluster: HttpQueries, group: str, *, execute: bool) -> list[UndoneOffset]:
+    """Plans the offsets that a group had before its last seek, and sets them. Raises `ClusterRefusedError`."""
+    saved = await cluster.http("GET", f"/v1/groups/{quote(group, safe='')}/seek", answer=list[OffsetBeforeSeek])
     if not saved:
         raise ClusterRefusedError(f"group {group} has no seek to undo: no tool has moved its offsets lately", NOT_FOUND)
-    former = {(row["topic"], row["partition"]): row["offset"] for row in saved}
-    rows = await plan_seek(cluster, group, (), Aim(each={part: offset or 0 for part, offset in former.items()}))
-    for row in rows:
-        row["before_seek"] = former[row["topic"], row["partition"]]
-        if row["before_seek"] is None:
-            row.update(target=None, lag=None)
+    former = {(row.topic, row.partition): row.offset for row in saved}
+    rows = []
+    for row in await plan_seek(cluster, group, (), Aim(each={part: offset or 0 for part, offset in former.items()})):
+        before_seek = former[row.topic, row.partition]
+        target, lag = (None, None) if before_seek is None else (row.target, row.lag)
+        rows.append(UndoneOffset(row.id, row.topic, row.partition, row.present, target, lag, before_seek))
     if execute:
         await refuse_if_busy(cluster, group)
         if without_offset := [part for part, offset in former.items() if offset is None]:
             results = await forget(cluster, group, without_offset)
             must_all_succeed((f"{topic}-{index}", result) for (topic, index), result in results.items())
-        await seek(cluster, group, [row for row in rows if row["target"] is not None])
+        await seek(cluster, group, targets(rows))
     return rows
 
 
@@ -153,10 +146,9 @@ async def named_partitions(cluster: ClusterQueries, topics: Sequence[str]) -> li
     return [(name, index) for name, index in there if (some := wanted[name]) is None or index in some]
 
 
-async def seek(cluster: ClusterQueries, group: str, rows: Sequence[Mapping[str, Any]], *, share: bool = False) -> None:
-    """Sets the planned offsets. Raises `ClusterRefusedError`, also if the group has members."""
+async def seek(cluster: ClusterQueries, group: str, offsets: Mapping[Partition, int], *, share: bool = False) -> None:
+    """Sets a group's offsets. Raises `ClusterRefusedError`, also if the group has members."""
     coordinator = await refuse_if_busy(cluster, group)
-    offsets = {(row["topic"], row["partition"]): row["target"] for row in rows}
     results: list[tuple[str, Any]]
     if share:
         answer = await cluster.ask(_start_offsets(group, offsets), AlterShareGroupOffsetsResponse, coordinator)

@@ -6,8 +6,9 @@ The copies are written first, so a failure in between loses nothing. The move is
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import Any, Final
+from typing import Final
 
+from sprawl.contract.groups import SkippedRecord
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.groups import SHARE, committed, existing_group
@@ -27,7 +28,7 @@ _HEADER: Final = "__dlq.errors."
 
 async def skip_records(
     cluster: ClusterQueries, group: str, place: str, count: int, letters: str | None, *, execute: bool
-) -> list[dict[str, Any]]:
+) -> list[SkippedRecord]:
     """Returns a row for each of the next `count` records of a group in a partition such as `orders:0`.
 
     `letters` is the topic for the copies. Raises `ClusterRefusedError`.
@@ -50,21 +51,21 @@ async def skip_records(
         if letters is not None:
             await Writer(cluster, letters, Codec.NONE).write([_letter(group, part, record) for record in records])
         try:
-            await seek(cluster, group, [{"topic": part[0], "partition": part[1], "target": records[-1].offset + 1}])
+            await seek(cluster, group, {part: records[-1].offset + 1})
         except ClusterRefusedError as problem:
             if letters is None:
                 raise
             message = f"{letters} has the copies, but {group} was not moved: {problem}"
             raise ClusterRefusedError(message, PARTIAL) from None
     return [
-        {
-            "id": f"{part[0]}-{part[1]}@{record.offset}",
-            "topic": part[0],
-            "partition": part[1],
-            "offset": record.offset,
-            "bytes": len(record.key or b"") + len(record.value or b""),
-            "copy": letters,
-        }
+        SkippedRecord(
+            id=f"{part[0]}-{part[1]}@{record.offset}",
+            topic=part[0],
+            partition=part[1],
+            offset=record.offset,
+            bytes=len(record.key or b"") + len(record.value or b""),
+            copy=letters,
+        )
         for record in records
     ]
 

@@ -7,21 +7,13 @@ connection do.
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Final
+
+from sprawl.contract.unread import ReaderReset
 
 _MOST: Final = 16
 _KEPT_SECONDS: Final = 600.0
 _LONGEST_ID: Final = 200
-
-
-@dataclass(frozen=True, slots=True)
-class ReaderReset:
-    """A consumer asked for a deleted offset, and went on at the oldest record or at the end."""
-
-    client: str
-    offset: int
-    resumed: int
 
 
 class ReaderNotes:

@@ -22,8 +22,6 @@ from sprawl_protocol.primitives import NO_ID
 
 MOST_AT_ONCE: Final = 1000
 """Leaders that return in one go, as in Kafka: each is a moment's pause for its clients."""
-HANDOVER_SECONDS: Final = 1.0
-"""Time for replicating all records of the old leader."""
 HANDED_OVER_SECONDS: Final = 5.0
 """Time for which a leader that has handed a partition over does not count on its lease there."""
 

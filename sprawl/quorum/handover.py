@@ -17,8 +17,9 @@ from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Set
 from contextlib import asynccontextmanager
 
+from sprawl.contract.nodes import HANDOVER_SECONDS
 from sprawl.quorum.cluster_control import Heartbeats
-from sprawl.quorum.elections import HANDED_OVER_SECONDS, HANDOVER_SECONDS
+from sprawl.quorum.elections import HANDED_OVER_SECONDS
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import NO_CHANGE, MetadataRecord, PartitionChangeRecord

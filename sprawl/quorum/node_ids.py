@@ -14,8 +14,6 @@ from sprawl.quorum.records import ConfigRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import INT32_MAX
 
-RESERVE_NODE_IDS: Final = "reserve-node-ids"
-"""The request by which a joining machine asks any node."""
 _BLOCK: Final = 100
 _KIND: Final = ConfigKind.BROKER_LOGGER
 _RESOURCE: Final = "node ids"

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
 
-from sprawl.reporting.node_load import NodeLoad
+from sprawl.contract.loads import NodeLoad
 
 SAMPLES: Final = 120
 MOST_GROUPS: Final = 1000

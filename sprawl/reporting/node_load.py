@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from heapq import nlargest
 from typing import Final
 
+from sprawl.contract.loads import ClientLoad
 from sprawl.reporting.producer_traffic import ProducerCounts
 
 BUSY_SECONDS: Final = 15.0
@@ -44,55 +45,13 @@ class LoopUse:
         return max(self.busy, min(self.cores / self.allowed_cores, 1.0))
 
 
-@dataclass(frozen=True, slots=True)
-class ClientLoad:
-    client_id: str | None
-    """None: all clients that were too many to count one by one."""
-    principal: str
-    host: str
-    cost: float
-    """Estimated part of the work that all producers give the node."""
-    batches_per_second: float
-    bytes_per_second: float
-    batch_bytes: float
-    batch_records: float
-    """Both are means."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeLoad:
-    """None: unknown. For latencies: there was no such request."""
-
-    busy: float | None = None
-    """Part of the time in which the event loop did not wait for events."""
-    cores: float | None = None
-    """Part of a core that the event loop has used."""
-    batches_per_second: float = 0.0
-    records_per_second: float = 0.0
-    bytes_per_second: float = 0.0
-    produce_p50_ms: float | None = None
-    produce_p99_ms: float | None = None
-    commit_p99_ms: float | None = None
-    loop_lag_ms: float | None = None
-    clients: Sequence[ClientLoad] = ()
-    """The costliest producers first."""
-    compiled: bool | None = None
-    """True if the node runs the compiled data path."""
-    wait_ms: float | None = None
-    """Mean time from the arrival of a Produce request to its start."""
-    full: float | None = None
-    """The node's traffic as a part of the most that it serves within `within_ms`."""
-    highest_records_per_second: float | None = None
-    within_ms: int | None = None
-
-
 def costliest(producers: Sequence[ProducerCounts], seconds: float) -> list[ClientLoad]:
     total = sum(counts.cost for counts in producers)
     return [
         ClientLoad(
-            counts.client_id,
-            counts.principal,
-            counts.host,
+            client_id=counts.client_id,
+            principal=counts.principal,
+            host=counts.host,
             cost=round(counts.cost / total, 4),
             batches_per_second=round(counts.batches / seconds, 1),
             bytes_per_second=round(counts.size / seconds, 1),
@@ -126,5 +85,3 @@ class SmallBatches:
             return None
         most = max(counts.cost for counts in named)
         return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
-
-

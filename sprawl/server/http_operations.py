@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.api.acls import AclRoutes, QuotaRoutes
 from sprawl.api.asking import ClusterClient
-from sprawl.api.backup import BackupRoutes
 from sprawl.api.balancing import BalancerRoutes, ForecastRoutes
 from sprawl.api.clusters import ClusterRoutes
 from sprawl.api.configs import ConfigRoutes
@@ -16,13 +15,12 @@ from sprawl.api.declarations import HttpOperation
 from sprawl.api.delays import DelayRoutes
 from sprawl.api.deleted_topics import DeletedTopicRoutes
 from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
-from sprawl.api.disks import DiskRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.keys import KeyRoutes
 from sprawl.api.links import LinkRoutes
-from sprawl.api.loads import LoadRoutes
+from sprawl.api.loads import BackupRoutes, DiskRoutes, LoadRoutes
 from sprawl.api.login_routes import LoginRoutes
 from sprawl.api.nodes import NodeRoutes
 from sprawl.api.queues import QueueRoutes

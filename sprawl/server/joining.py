@@ -10,13 +10,13 @@ import logging
 from asyncio.tasks import sleep
 from typing import Final
 
+from sprawl.calls.envelopes import call_envelope, opened_answer
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secret_in
 from sprawl.config.listeners import Seed
 from sprawl.config.members import members_of, with_first_id
-from sprawl.handlers.forwarder import envelope_of, result_of
-from sprawl.quorum.node_ids import RESERVE_NODE_IDS
+from sprawl.contract.nodes import RESERVE_NODE_IDS, WantedNodeIds
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.security.access import Principal
@@ -88,9 +88,9 @@ async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: 
     cluster_id = (await peers.identity_at(seed.host, seed.port)).cluster_id
     if config.id_given:
         return cluster_id, config.id
-    request = envelope_of(Principal("Node", "joining"), "", RESERVE_NODE_IDS, {"count": nodes})
+    request = call_envelope(RESERVE_NODE_IDS, WantedNodeIds(nodes), Principal("Node", "joining"))
     answer = await peers.request_at(seed.host, seed.port, request, expect=EnvelopeResponse, timeout=_REQUEST_TIMEOUT)
-    return cluster_id, int(result_of(answer))
+    return cluster_id, opened_answer(RESERVE_NODE_IDS, answer)
 
 
 def _encryption(config: BrokerConfig, runtime: Runtime) -> NodeEncryption | None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from math import isinf
 from typing import TYPE_CHECKING, Final
 
+from sprawl.contract.deliveries import WaitingRecord
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import Watchers
 from sprawl.runtime import Clock
@@ -24,7 +25,7 @@ from sprawl.share.record_states import Acknowledgement, DeadLetters, DeliverySet
 from sprawl.share.settings import OffsetReset, ResetPoint, ShareSettings
 from sprawl.share.share_partition import DeliverySummary, SharePartition
 from sprawl.share.state_client import ShareStateClient
-from sprawl.share.waiting_records import StuckKey, WaitingRecord, waiting_records
+from sprawl.share.waiting_records import StuckKey, waiting_records
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:

@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from dataclasses import dataclass, replace
-from enum import StrEnum
+from dataclasses import dataclass
 from functools import partial
 from heapq import nsmallest
 from typing import Final
 
+from sprawl.contract.deliveries import WaitingRecord, WaitReason
 from sprawl.partitions.partition import Partition
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
@@ -17,31 +17,6 @@ from sprawl.share.queued_share_partition import QueuedSharePartition
 
 _KEY_BYTES: Final = 1024
 """Bytes of a key that are shown."""
-
-
-class WaitReason(StrEnum):
-    KEY = "key"
-    """An earlier record of the same key is not finished."""
-    PAUSE = "pause"
-    """The last delivery has failed."""
-
-
-@dataclass(frozen=True, slots=True)
-class WaitingRecord:
-    offset: int
-    key: bytes | None
-    written_ms: int
-    """Timestamp of the record."""
-    reason: WaitReason
-    deliveries: int
-    pause_seconds: float | None
-    """The rest of the pause, of this record or of the one that it waits for."""
-    behind: int | None
-    """Offset of the first unfinished record of its key."""
-    member_id: str | None
-    """The member that has the record `behind`. None if no member has it."""
-    held_seconds: float | None
-    """Time since this member got it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,6 +48,8 @@ async def waiting_records(
         until = pauses.get(offset if behind is None else behind)
         waiting.append(
             WaitingRecord(
+                partition.topic,
+                partition.index,
                 offset,
                 None,
                 0,
@@ -98,11 +75,11 @@ async def _with_contents(
             read = await partition.read(record.offset, 1, partition.high_watermark, minimum_one=True)
             batches = StoredBatches(b"".join(read.buffers), record.offset, max(offsets) + 1)
             contents.update(await in_thread(partial(_keys_at, batches, offsets)))
-    return [
-        replace(record, key=contents[record.offset][0], written_ms=contents[record.offset][1])
-        for record in waiting
-        if record.offset in contents
-    ]
+    kept = [record for record in waiting if record.offset in contents]
+    for record in kept:
+        key, record.written_ms = contents[record.offset]
+        record.key = None if key is None else key.decode(errors="backslashreplace")
+    return kept
 
 
 def _keys_at(batches: StoredBatches, offsets: Collection[int]) -> dict[int, tuple[bytes | None, int]]:

@@ -15,10 +15,10 @@ from itertools import takewhile
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from sprawl.contract.loads import NodeBackup
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.reporting.backup import NodeBackup
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.tiers.catalogs import Catalogs

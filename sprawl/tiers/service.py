@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
+from sprawl.contract.loads import NodeBackup
 from sprawl.contract.topics import StoreUse
 from sprawl.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
@@ -31,7 +32,6 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.quorum.lifecycle import BrokerLifecycle
-from sprawl.reporting.backup import NodeBackup
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings
 from sprawl.storage.log import Log

@@ -17,12 +17,12 @@ from crc32c import crc32c
 from msgspec.structs import replace
 
 from sprawl.contract.diagnosis import Level, Subject
+from sprawl.contract.loads import OVERDUE_FACTOR
 from sprawl.contract.tiers import TierFinding, Trouble
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.quorum.image import TopicIdPartition
-from sprawl.reporting.backup import OVERDUE_FACTOR
 from sprawl.runtime import Runtime
 from sprawl.runtime.durations import duration_text
 from sprawl.tiers.backup import BACKUP, BackedPartition, Completeness

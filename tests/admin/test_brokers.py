@@ -4,20 +4,20 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from dataclasses import asdict
 from typing import Any
 
 import pytest
+from msgspec import structs
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
+from sprawl.contract.loads import LoadRow, NodeLoad
 from sprawl.operations.drain_obstacles import obstacle_of
 from sprawl.operations.errors import NOT_FOUND, REFUSED
 from sprawl.operations.layout import layout
-from sprawl.operations.loads import inactive_row, load_row, load_sentence
-from sprawl.reporting.node_load import NodeLoad
+from sprawl.operations.loads import load_row, load_sentence
 from sprawl.testing import Cluster
 
 HOSTS = {"sprawl.weight.ramp.step.ms": "1"}
@@ -101,8 +101,8 @@ def test_a_broker_that_is_not_there_cannot_be_drained(cluster: Cluster) -> None:
 
 
 def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def loads(session: Session) -> list[dict[str, Any]]:
-        return [load_row(1, asdict(NodeLoad()), is_silent=False), inactive_row(2)]
+    async def loads(session: Session) -> list[LoadRow]:
+        return [load_row(1, NodeLoad()), load_row(2, "is not active")]
 
     monkeypatch.setattr(Session, "loads", loads)  # test clusters serve no HTTP API
     with Cluster(1, in_memory=True) as cluster:
@@ -112,11 +112,11 @@ def test_broker_load_names_a_broker_that_has_stopped(monkeypatch: pytest.MonkeyP
 
 
 def test_few_batches_are_not_rounded_to_none() -> None:
-    assert "0.4 batches a second" in load_sentence(asdict(NodeLoad()) | {"batches_per_second": 0.4})
+    assert "0.4 batches a second" in load_sentence(NodeLoad(batches_per_second=0.4))
 
 
 def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
-    calm = asdict(NodeLoad(busy=0.5, produce_p50_ms=40.0, produce_p99_ms=96.0))
+    calm = NodeLoad(busy=0.5, produce_p50_ms=40.0, produce_p99_ms=96.0)
     assert "once read, a produce request takes 40.0 ms" in load_sentence(calm)
     assert "clients wait longer" not in load_sentence(calm)
-    assert "clients wait longer" in load_sentence(calm | {"busy": 0.99})
+    assert "clients wait longer" in load_sentence(structs.replace(calm, busy=0.99))

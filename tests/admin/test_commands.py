@@ -79,8 +79,8 @@ async def test_a_cluster_is_described_by_its_brokers() -> None:
     brokers = [DescribeClusterBroker(broker_id=number, host="h", port=9092, rack=None) for number in (2, 1)]
     session = Session(DescribeClusterResponse(cluster_id="c", controller_id=2, brokers=brokers))
     found = await describe_cluster(session)  # type: ignore[arg-type]
-    assert found["cluster_id"] == "c"
-    assert [(one["id"], one["controller"]) for one in found["brokers"]] == [(1, False), (2, True)]
+    assert found.cluster_id == "c"
+    assert [(one.id, one.controller) for one in found.brokers] == [(1, False), (2, True)]
 
 
 async def test_topics_are_listed_by_name_and_internal_ones_only_on_request() -> None:

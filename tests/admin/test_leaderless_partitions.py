@@ -110,7 +110,7 @@ def test_the_plan_of_several_deletions_is_a_table(capsys: pytest.CaptureFixture[
 
 def test_a_group_is_described_as_far_as_leaders_tell() -> None:
     found = asyncio.run(describe_group(cast(Session, HalfLed()), "billing"))
-    assert [(each["id"], each["committed"], each["end"], each["lag"]) for each in found["partitions"]] == [
+    assert [(each.id, each.committed, each.end, each.lag) for each in found.partitions] == [
         ("deleted-0", 7, None, None),
         ("orders-0", 7, 12, 5),
         ("orders-1", 7, None, None),

@@ -6,12 +6,12 @@ import json
 from typing import Any
 
 import pytest
+from msgspec import convert
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import balancer, partition
-from sprawl.api.balancing import FORECAST, STATE
-from sprawl.api.shapes import validate
+from sprawl.contract.balancer import BalancerState, ClusterForecast
 
 HOT = {
     "topic": "orders",
@@ -32,8 +32,7 @@ def test_partition_load_shows_busiest_partitions_and_unknown_lag_as_null(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     answer = {"at": 1, "why": None, "foreseen_by": "model", "minutes": [5, 15, 30], "errors": {}, "partitions": [HOT]}
-    validate(FORECAST, answer)
-    monkeypatch.setattr(partition, "ask", lambda *_: answer)
+    monkeypatch.setattr(partition, "ask", lambda *_, **__: convert(answer, ClusterForecast))
     result = CliRunner().invoke(cli.app, ["partition", "load", "-o", "json"])
     (row,) = json.loads(result.stdout)
     assert (row["id"], row["bytes_out"], row["lag"], row["soon"]) == ("orders-3", 600.0, None, 9000)
@@ -41,8 +40,7 @@ def test_partition_load_shows_busiest_partitions_and_unknown_lag_as_null(
 
 def test_a_cluster_that_knows_nothing_says_why(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = {"at": None, "why": "too early", "foreseen_by": None, "minutes": [], "errors": {}, "partitions": []}
-    validate(FORECAST, answer)
-    monkeypatch.setattr(partition, "ask", lambda *_: answer)
+    monkeypatch.setattr(partition, "ask", lambda *_, **__: convert(answer, ClusterForecast))
     result = CliRunner().invoke(cli.app, ["partition", "load", "-o", "json"])
     assert (json.loads(result.stdout), result.stderr) == ([], "too early\n")
 
@@ -60,8 +58,7 @@ def test_balancer_plan_names_reason_for_no_moves(monkeypatch: pytest.MonkeyPatch
         "plan": None,
         "size": None,
     }
-    validate(STATE, answer)
-    monkeypatch.setattr(balancer, "ask", lambda *_: answer)
+    monkeypatch.setattr(balancer, "ask", lambda *_, **__: convert(answer, BalancerState))
     result = CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "table"])
     assert (result.stdout, result.stderr) == ("", "nothing is to be moved: something is under-replicated\n")
     assert json.loads(CliRunner().invoke(cli.app, ["balancer", "plan", "-o", "json"]).stdout)["moves"] == []

@@ -207,7 +207,7 @@ def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
     cluster.create_topic("grows", partitions=5, replication_factor=1)
     where = target(cluster.bootstrap_servers, 60.0)
     rows = run(where, lambda session: set_replicas(session, "grows", 3, execute=True))
-    assert [len({broker % 3 for broker in row["target"]}) for row in rows] == [3] * 5
+    assert [len({broker % 3 for broker in row.target}) for row in rows] == [3] * 5
 
 
 def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:

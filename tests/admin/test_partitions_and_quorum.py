@@ -5,6 +5,7 @@ from __future__ import annotations
 from uuid import UUID
 
 import pytest
+from msgspec import to_builtins
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
@@ -65,7 +66,7 @@ async def test_moves_under_way_are_listed() -> None:
     session = Session(
         ListPartitionReassignmentsResponse(topics=[OngoingTopicReassignment(name="t", partitions=[part])])
     )
-    assert await moves(session) == [  # type: ignore[arg-type]
+    assert to_builtins(await moves(session)) == [  # type: ignore[arg-type]
         {"topic": "t", "partition": 0, "replicas": [3, 1], "adding": [3], "removing": [1]}
     ]
 
@@ -80,7 +81,7 @@ def elected(*codes: ErrorCode) -> ElectLeadersResponse:
 async def test_an_election_that_is_not_needed_is_no_failure() -> None:
     session = Session(elected(ErrorCode.NONE, ErrorCode.ELECTION_NOT_NEEDED))
     found = await elect(session, None, None, unclean=False)  # type: ignore[arg-type]
-    assert [(each["partition"], each["elected"]) for each in found] == [(0, True), (1, False)]
+    assert [(each.partition, each.elected) for each in found] == [(0, True), (1, False)]
     (asked,) = session.asked
     assert isinstance(asked, ElectLeadersRequest)
     assert (asked.topic_partitions, asked.election_type) == (None, 0)
@@ -123,8 +124,8 @@ def quorum() -> DescribeQuorumResponse:
 
 async def test_the_quorum_is_described_by_its_replicas() -> None:
     found = await describe_quorum(Session(quorum()))  # type: ignore[arg-type]
-    assert (found["leader"], found["epoch"], found["committed"]) == (1, 4, 10)
-    assert [(each["node"], each["role"], each["lag"], each["address"]) for each in found["replicas"]] == [
+    assert (found.leader, found.epoch, found.committed) == (1, 4, 10)
+    assert [(each.node, each.role, each.lag, each.address) for each in found.replicas] == [
         (1, "leader", 0, None),
         (2, "voter", 2, None),
         (3, "observer", None, "c:2"),

@@ -8,11 +8,13 @@ from typing import Any, Final
 
 import pytest
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
+from msgspec import convert
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
+from sprawl.admin.commands.group import waiting_cells
 from sprawl.admin.session import Target, run
-from sprawl.admin.times import waiting_row
+from sprawl.contract.deliveries import WaitingRecord
 from sprawl.operations.group_lags import group_lags
 from sprawl.testing import Cluster
 
@@ -90,11 +92,11 @@ def test_a_rejected_record_becomes_a_dead_letter_and_goes_back(cluster: Cluster)
 
 def test_a_waiting_record_has_its_reason_in_words() -> None:
     waits = {"topic": "orders", "partition": 0, "offset": 9, "key": "a", "deliveries": 1, "behind": 7}
-    free = {"member": None, "held_seconds": None, "pause_seconds": None}
+    free = {"member": None, "held_seconds": None, "pause_seconds": None, "written": 0, "reason": "key"}
     for given, reason in (
         ({"member": "m1", "held_seconds": 3.0}, "waits for offset 7: consumer m1 has had it for 3.0 s"),
         ({"pause_seconds": 2.0}, "waits for offset 7: pauses for 2.0 s"),
         ({}, "waits for offset 7: no consumer has it"),
         ({"behind": None, "pause_seconds": 2.0}, "pauses for 2.0 s after 1 delivery"),
     ):
-        assert waiting_row({**waits, **free, **given})["reason"] == reason
+        assert waiting_cells(convert({**waits, **free, **given}, WaitingRecord))["reason"] == reason

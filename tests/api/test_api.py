@@ -289,7 +289,7 @@ async def test_streams_groups_name_the_partitions_of_their_tasks(tmp_path: Path)
         read = [{"topic": "orders", "partitions": [0, 1]}, {"topic": "rates", "partitions": [0]}]
         assert member["assigned"] == read
         session = Session(api.world.client, Target((), 60.0), api.world.runtime)
-        assert (await list_members(session, "app"))[0]["partitions"] == ["orders-0", "orders-1", "rates-0"]
+        assert (await list_members(session, "app"))[0].partitions == ["orders-0", "orders-1", "rates-0"]
         with pytest.raises(ClusterRefusedError, match="no share group app: it is a streams group"):
             await list_members(session, "app", share=True)
         await session.close()

@@ -3,14 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import asdict, replace
+from dataclasses import replace
 
-from sprawl.contract.diagnosis import (
-    Level,
-)
+from sprawl.contract.diagnosis import Level
+from sprawl.contract.loads import NodeBackup
 from sprawl.operations.backup import backup_row
 from sprawl.operations.doctor.checks import diagnose
-from sprawl.reporting.backup import NodeBackup
 from tests.admin.test_doctor import WELL
 from tests.alerts.staged import holding
 from tests.api.asked import asked
@@ -39,18 +37,18 @@ async def test_doctor_tells_the_age_and_the_topics_without_a_tier(tmp_path):
 
 
 def test_age_is_unknown_if_any_part_of_it_is():
-    answers = {1: asdict(FRESH), 2: asdict(replace(FRESH, age_seconds=300.0, oldest="orders-1"))}
+    answers = {1: FRESH, 2: replace(FRESH, age_seconds=300.0, oldest="orders-1")}
     whole = backup_row(answers, [1, 2], [], [])
-    assert (whole["age_seconds"], whole["oldest"], whole["overdue"]) == (300, "orders-1", False)
-    inherited = {**answers, 2: asdict(replace(FRESH, unknown="it has just started"))}
+    assert (whole.age_seconds, whole.oldest, whole.overdue) == (300, "orders-1", False)
+    inherited = {**answers, 2: replace(FRESH, unknown="it has just started")}
     for row in (
         backup_row(answers, [1, 2, 3], [], []),
         backup_row(answers, [1, 2], ["a partition of orders"], []),
         backup_row(inherited, [1, 2], [], []),
     ):
-        assert row["age_seconds"] is None
+        assert row.age_seconds is None
         [finding] = [finding for finding in diagnose(replace(WELL, backup=row)) if finding.check == "backup"]
-        assert (finding.level, row["unknown"] in finding.cause) == (Level.UNKNOWN, True)
+        assert (finding.level, row.unknown in finding.cause) == (Level.UNKNOWN, True)
 
 
 def backup_old(backup):
@@ -63,5 +61,5 @@ def test_overdue_or_unknown_age_is_an_alert():
     assert backup_old(replace(FRESH, unknown="it has just started"))
     [alert] = backup_old(overdue)
     assert all(evidence in alert.cause for evidence in ("30 minutes", "orders-0", "payments"))
-    worst = diagnose(replace(WELL, backup=backup_row({1: asdict(overdue)}, [1], [], [])))[0]
+    worst = diagnose(replace(WELL, backup=backup_row({1: overdue}, [1], [], [])))[0]
     assert (worst.check, worst.level) == ("backup", Level.WARNING)

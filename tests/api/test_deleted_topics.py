@@ -73,7 +73,7 @@ async def test_topic_comes_back_beside_a_new_one_of_its_name(tmp_path: Path) -> 
         await api.world.create("orders")
         await api.world.produce("orders", 7)
         await api.world.commit("billing", "orders", 5)
-        start = [{"topic": "orders", "partition": 0, "target": 4}]
+        start = {("orders", 0): 4}
         await session.patiently(lambda: seek(session, "mails", start, share=True))
         await api.world.delete("orders")
         await api.world.create("orders")

@@ -134,7 +134,7 @@ async def lags(api: Asked) -> dict[str, int | None]:
         "console": measured["records"],
         "api": sum(each["lag"] for each in parts),
         "list": listed.lag,
-        "describe": sum(each["lag"] for each in described["partitions"]),
+        "describe": sum(partition.lag for partition in described.partitions),
         "metrics": int(api.world.values()[sums]),
     }
 

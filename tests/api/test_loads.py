@@ -8,14 +8,16 @@ from types import SimpleNamespace
 from unittest.mock import AsyncMock
 
 import pytest
+from msgspec import convert, structs
 
 from sprawl.admin.tui.views.loads import ClientLoadView, LoadView
 from sprawl.api.asking import CallerQueries
+from sprawl.contract.alerts import ALERTS
 from sprawl.contract.calls import NodeAnswers
 from sprawl.contract.diagnosis import (
     Level,
 )
-from sprawl.handlers.local_queries import LOAD, TRAFFIC
+from sprawl.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.loads import is_overloaded, load_row
 from sprawl.reporting.node_load import LoopUse
@@ -55,7 +57,7 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         assert metrics["sprawl_node_full_ratio"] == 2
         assert metrics['sprawl_producer_batch_bytes{user="User:app",client_id="shop"}'] == 200
 
-        access = SimpleNamespace(session=SimpleNamespace(loads=lambda: api.get("/v1/load")))
+        access = SimpleNamespace(session=SimpleNamespace(loads=AsyncMock(return_value=[convert(load, LoadRow)])))
         [row] = (await LoadView().look(access)).rows
         assert (*row.cells[1:3], *row.cells[-2:]) == (200, 97, "shop", 200)
         assert (await ClientLoadView().look(access)).rows[0].cells[1:4] == ("shop", "User:app", "10.0.0.5")
@@ -83,9 +85,9 @@ async def test_an_idle_node_tells_no_wait_and_no_highest_rate(tmp_path):
 
 
 def test_an_earlier_version_has_no_fullness_and_is_overloaded_by_its_busy_time():
-    load = load_row(2, {"busy": 0.95}, is_silent=False)
-    assert (load["unknown"], load["full"], load["wait_ms"], is_overloaded(load)) == (None, None, None, True)
-    assert not is_overloaded(load | {"full": 0.4})
+    load = load_row(2, LOAD.parse_answer({"busy": 0.95}))
+    assert (load.unknown, load.full, load.wait_ms, is_overloaded(load)) == (None, None, None, True)
+    assert not is_overloaded(structs.replace(load, full=0.4))
 
 
 async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_path, monkeypatch):
@@ -107,7 +109,6 @@ class MixedCluster:
     """Node 1 is current, 2 and 3 are of an earlier version, 3 without --http. Node 4 hangs, and 5 is dead."""
 
     runtime = SimpleNamespace(clock=SimpleNamespace(wall_ms=lambda: 0))
-    calls = SimpleNamespace(ask=AsyncMock(return_value=NodeAnswers({1: [], 2: [], 3: []}, [4])))
 
     def active_nodes(self):
         return [1, 2, 3, 4]
@@ -121,9 +122,14 @@ class MixedCluster:
     async def silent(self):
         return {4}
 
-    async def by_node(self, nodes, caller, method, **arguments):
-        known = {LOAD: {1: {}}, TRAFFIC: {1: [None], 2: [[0, 0, 0]], 3: [None]}}[method]
-        return {node: known[node] for node in nodes if node in known}, [node for node in nodes if node not in known]
+    @property
+    def calls(self):
+        return self
+
+    async def ask(self, call, query, caller, nodes=(1, 2, 3, 4)):
+        known = {ALERTS: {1: [], 2: [], 3: []}, LOAD: {1: NodeLoad()}, TRAFFIC: {2: [(0, 0, 0)], 3: [None]}}[call]
+        answers = {node: known[node] for node in nodes if node in known}
+        return NodeAnswers(answers, [node for node in nodes if node not in known])
 
 
 async def test_a_node_that_checks_no_alerts_is_named():
@@ -134,14 +140,14 @@ async def test_a_node_that_checks_no_alerts_is_named():
 
 async def test_an_unknown_load_is_not_zero_and_not_well():
     _, earlier, _, hanging, _ = await CallerQueries(MixedCluster(), None).loads()
-    assert (earlier["busy"], earlier["batches_per_second"], hanging["unknown"]) == (None, None, "does not answer")
+    assert (earlier.busy, earlier.batches_per_second, hanging.unknown) == (None, None, "does not answer")
     [finding] = [finding for finding in diagnose(replace(facts((), {}), loads=[earlier])) if finding.check == "load"]
     assert (finding.level, finding.title) == (Level.UNKNOWN, "broker 2")
 
 
 async def test_a_dead_node_is_listed_without_figures():
     *_, dead = await CallerQueries(MixedCluster(), None).loads()
-    assert (dead["node"], dead["unknown"], dead["busy"]) == (5, "is not active", None)
+    assert (dead.node, dead.unknown, dead.busy) == (5, "is not active", None)
 
     async def loads():
         return [dead]

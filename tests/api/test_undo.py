@@ -12,7 +12,7 @@ from sprawl.contract.topics import NewTopic
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
 from sprawl.operations.groups import committed, delete_groups
 from sprawl.operations.offsets import LATEST
-from sprawl.operations.seeking import Aim, plan_seek, seek, undo_seek
+from sprawl.operations.seeking import Aim, plan_seek, seek, targets, undo_seek
 from sprawl.operations.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
 from sprawl.quorum.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
@@ -89,11 +89,11 @@ async def test_seek_is_undone_after_later_commits_and_a_restart(tmp_path: Path) 
         session = SessionWithApi(api)
         await session.patiently(lambda: session.offsets("billing"))
         plan = await undo_seek(session, "billing", execute=False)
-        assert [(row["committed"], row["target"]) for row in plan] == [(9, 3), (0, None)]
+        assert [(row.committed, row.target) for row in plan] == [(9, 3), (0, None)]
         assert await session.offsets("billing") == {("orders", 0): 9, ("orders", 1): 0}
         await undo_seek(session, "billing", execute=True)
         assert await session.offsets("billing") == {("orders", 0): 3}
         assert await api.get("/v1/groups/billing/seek") == [{"topic": "orders", "partition": 0, "offset": 9}]
-        await seek(session, "billing", await plan_seek(session, "billing", (), Aim(LATEST)))
+        await seek(session, "billing", targets(await plan_seek(session, "billing", (), Aim(LATEST))))
         await delete_groups(session, ["billing"])
         assert await api.get("/v1/groups/billing/seek") == []

@@ -7,6 +7,7 @@ from typing import Any
 
 from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.groups import GroupRoutes
+from sprawl.contract.calls import NodeAnswers
 
 
 async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
@@ -23,18 +24,20 @@ async def test_keys_that_the_caller_may_not_see_are_hidden() -> None:
     )
 
     async def waiting(*_: Any) -> Any:
-        return [{"topic": name, "offset": 1, "key": "ann"} for name in ("orders", "patients")], []
+        return NodeAnswers(
+            {1: [SimpleNamespace(topic=name, partition=0, offset=1, key="ann") for name in ("orders", "patients")]}, []
+        )
 
     class Routes(GroupRoutes):
-        async def _members(self, call: Any) -> Any:
+        async def _members(self, call: Any, group: str) -> Any:
             return SimpleNamespace(type="share")
 
     anything: Any = SimpleNamespace(network=None)
-    cluster: Any = SimpleNamespace(waiting=waiting, readers=RequestReaders(services, anything))
+    cluster: Any = SimpleNamespace(calls=SimpleNamespace(ask=waiting), readers=RequestReaders(services, anything))
 
     async def keys(caller: str) -> list[str | None]:
-        call: Any = SimpleNamespace(caller=caller, path={"group": "g"}, query={"limit": 9}, silent=set())
-        return [each["key"] for each in await Routes(cluster).describe_waiting(call)]
+        call: Any = SimpleNamespace(caller=caller, silent=set())
+        return [record.key for record in await Routes(cluster).describe_waiting(call, "g")]
 
     assert await keys("reader") == ["ann", None]
     assert await keys("admin") == ["ann", "ann"]

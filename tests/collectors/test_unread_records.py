@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
-import msgspec
-
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
-from sprawl.groups.health.facts import NextRecord, UnreadFacts
+from sprawl.contract.unread import NextRecord, UnreadFacts, UnreadQuery
 from sprawl.wire.client import ClientError
 
 PART = UnreadPart("orders", 0, 0)
@@ -24,17 +23,15 @@ class Leader:
         self.questions = 0
         self.silent = False
         image: Any = SimpleNamespace(topics={"orders": SimpleNamespace(partitions=[SimpleNamespace(leader=2)])})
-        self.unread = UnreadRecords(lambda: image, self.ask)
+        self.unread = UnreadRecords(lambda: image, cast(NodeCalls, self))
 
-    async def ask(self, _: int, __: str, arguments: Any) -> Any:
+    async def ask_node(self, _: int, __: object, query: UnreadQuery) -> list[UnreadFacts]:
         if self.silent:
             raise ClientError("no answer")
-        reads = [question["read_from"] for question in arguments["questions"]]
+        reads = [question.read_from for question in query.questions]
         self.questions += len(reads)
         self.reads += [offset for offset in reads if offset is not None]
-        return msgspec.to_builtins(
-            [UnreadFacts(10**6, next_record=None if at is None else self.record) for at in reads]
-        )
+        return [UnreadFacts(10**6, next_record=None if at is None else self.record) for at in reads]
 
     async def next_record(self, end: int) -> NextRecord | None:
         facts = await self.unread.facts({PART: end}, 0.0)

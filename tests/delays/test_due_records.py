@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from sprawl.api.delays import summed
+from sprawl.contract.deliveries import DueHour, DuePartition
 from sprawl.delays.copy_producer import CopyProducer
 from sprawl.reading.batches import StoredBatches
 from sprawl.wire.client import ClientError
@@ -314,10 +315,10 @@ async def test_many_small_records_fit_a_target_with_small_batches(tmp_path: Path
 
 
 def test_a_partition_that_is_not_counted_is_named() -> None:
-    counted = {"records": 2, "hours": [[FAR, 2]], "late_seconds": 0.0, "problem": ""}
-    found = summed({0: counted, 1: {**counted, "records": None, "late_seconds": None}}, 3, 10)
-    assert (found["records"], found["hours"], found["late_seconds"]) == (2, [{"from": FAR, "records": 2}], None)
-    assert [each["problem"] for each in found["problems"]] == [
+    counted = DuePartition(0, 2, [(FAR, 2)], 0.0, "")
+    found = summed("orders", {0: counted, 1: DuePartition(1, None, [(FAR, 2)], None, "")}, 3, 10)
+    assert (found.records, found.hours, found.late_seconds) == (2, [DueHour(FAR, 2)], None)
+    assert [each.problem for each in found.problems] == [
         "not counted: still being read",
         "not counted: its leader does not answer",
     ]

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 
-from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceHistory, RebalanceOutcome
+from sprawl.contract.groups import RebalanceOutcome
+from sprawl.groups.rebalance_history import KEPT, NAMED, RebalanceHistory
 from sprawl.groups.requests import Instant
 
 

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from sprawl.calls.envelopes import opened_principal
-from sprawl.handlers.forwarder import envelope_of
+from sprawl.calls.envelopes import call_envelope, opened_principal
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.loads import LOAD
 from sprawl.security.access import Principal
 from sprawl_protocol.messages import DefaultPrincipalData
 
 
 def test_other_nodes_get_the_groups_and_older_nodes_the_user() -> None:
     ann = Principal("User", "ann", groups=frozenset({"Group:staff", "Group:cn=ops,dc=org"}))
-    packed = bytes(envelope_of(ann, "127.0.0.1", "any", {}).request_principal or b"")
+    packed = bytes(call_envelope(LOAD, NoQuery(), ann, "127.0.0.1").request_principal or b"")
     assert (opened_principal(packed), opened_principal(packed).groups) == (ann, ann.groups)
     assert DefaultPrincipalData.parse(packed[2:], 0).name == "ann"

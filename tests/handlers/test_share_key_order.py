@@ -299,9 +299,9 @@ async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
         [share] = node.partitions.of_group("g")
         found = await share.waiting(10)
         assert [(each.offset, each.key, each.reason, each.behind) for each in found] == [
-            (1, b"a", "key", 0),
-            (2, b"b", "pause", None),
-            (3, b"b", "key", 2),
+            (1, "a", "key", 0),
+            (2, "b", "pause", None),
+            (3, "b", "key", 2),
         ]
         behind_member, paused, behind_pause = found
         assert (behind_member.member_id, behind_pause.member_id) == ("m1", None)

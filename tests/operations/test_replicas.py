@@ -42,7 +42,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(("count", "targets"), [(1, {0: [2]}), (2, {1: [3, 1]}), (3, {0: [1, 2, 3], 1: [3, 1, 2]})])
 async def test_present_replicas_stay_as_far_as_possible(count: int, targets: dict[int, list[int]]) -> None:
     rows = await plan_replicas(None, "t", count)  # type: ignore[arg-type]
-    assert {row["partition"]: row["target"] for row in rows} == targets
+    assert {row.partition: row.target for row in rows} == targets
 
 
 async def test_more_replicas_than_active_brokers_are_refused() -> None:

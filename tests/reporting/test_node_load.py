@@ -7,7 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from sprawl.alerts.load import NodeOverloaded, overload
-from sprawl.reporting.node_load import NodeLoad, SmallBatches, costliest
+from sprawl.contract.loads import NodeLoad
+from sprawl.reporting.node_load import SmallBatches, costliest
 from sprawl.reporting.producer_traffic import MOST_PRODUCERS, ProducerCounts, ProducerTraffic
 from tests.alerts.staged import node_with
 
@@ -63,7 +64,9 @@ def test_users_with_one_client_id_are_told_apart():
     ids=["small batches", "large batches", "producers are not the cause", "no producers", "a tenth of a core"],
 )
 def test_wording_of_the_step_fits_the_cause(producers, cores, step):
-    held = overload(NodeLoad(0.97, cores, full=1.1), SmallBatches.among(producers, 10.0, cores))
+    held = overload(
+        NodeLoad(busy=0.97, cores=cores, compiled=True, full=1.1), SmallBatches.among(producers, 10.0, cores)
+    )
     assert held.step == step
 
 

@@ -6,8 +6,8 @@ import asyncio
 
 import pytest
 
+from sprawl.contract.loads import NodeBackup
 from sprawl.contract.tiers import Trouble
-from sprawl.reporting.backup import NodeBackup
 from sprawl.tiers.backup_age import ArrivalTimes
 from sprawl.tiers.verify_bucket import BucketReport, verify
 from tests.tiers.test_restore_simulated import lose_disk_and_restore

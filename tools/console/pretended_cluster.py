@@ -12,24 +12,24 @@ import re
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import asdict
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
+from msgspec import structs, to_builtins
 
 from sprawl import __version__
 from sprawl.api.topics import TOPIC
 from sprawl.console.pages import console_pages
-from sprawl.contract.diagnosis import (
-    Level,
-)
+from sprawl.contract.diagnosis import Level
 from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.contract.link_findings import FindingKind, LinkFinding
+from sprawl.contract.loads import NodeLoad
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.operations.links import summary, with_progress
+from sprawl.operations.loads import load_row
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
-from sprawl.reporting.node_load import NodeLoad, costliest
+from sprawl.reporting.node_load import costliest
 from sprawl.reporting.producer_traffic import ProducerCounts
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real.network import RealNetwork
@@ -168,13 +168,23 @@ class PretendedCluster:
             ProducerCounts("checkout", "User:shop", "10.0.4.17", 9000, 61_000, 67_000, 72_000_000),
             ProducerCounts("clickstream", "User:web", "10.0.7.3", 2100, 4200, 310_000, 66_000_000),
         ]
-        clients = [asdict(client) for client in costliest(producers, 10.0)]
-        loads = (
-            NodeLoad(busy, busy, 6520, 37_700, 13_800_000, 1.9, 7.4, 2.6, 3.0, wait_ms=0.8, full=full, within_ms=100)
-            for busy, full in ((0.46, 0.24), (0.41, 0.21), (0.38, 0.2), (0.44, 0.23), (0.4, 0.21))
+        load = NodeLoad(
+            batches_per_second=6520,
+            records_per_second=37_700,
+            bytes_per_second=13_800_000,
+            produce_p50_ms=1.9,
+            produce_p99_ms=7.4,
+            commit_p99_ms=2.6,
+            loop_lag_ms=3.0,
+            wait_ms=0.8,
+            within_ms=100,
+            compiled=True,
+            clients=costliest(producers, 10.0),
         )
+        parts = (0.46, 0.24), (0.41, 0.21), (0.38, 0.2), (0.44, 0.23), (0.4, 0.21)
         return [
-            {"node": node, "unknown": None, **asdict(load), "clients": clients} for node, load in enumerate(loads, 1)
+            to_builtins(load_row(node, structs.replace(load, busy=busy, cores=busy, full=full)))
+            for node, (busy, full) in enumerate(parts, 1)
         ]
 
     def serves(self, path: str) -> bool:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from typing import Any, Final
+from typing import Final
 
 from sprawl.admin.session import Target, connected
+from sprawl.contract.groups import GroupDescription
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import describe_group
 from sprawl.wire.client import ClientError
@@ -98,12 +99,12 @@ def unfinished_records(bootstrap: str, group: str, partitions: int) -> list[str]
         found = asyncio.run(_describe(bootstrap, group))
     except (ClientError, ClusterRefusedError) as problem:
         return [f"share group {group} cannot be described: {problem}"]
-    if len(found["partitions"]) < partitions:
-        return [f"only {len(found['partitions'])} partitions have a start offset"]
-    return [f"{each['id']}: {each['lag']} unfinished records" for each in found["partitions"] if each["lag"] != 0]
+    if len(found.partitions) < partitions:
+        return [f"only {len(found.partitions)} partitions have a start offset"]
+    return [f"{each.id}: {each.lag} unfinished records" for each in found.partitions if each.lag != 0]
 
 
-async def _describe(bootstrap: str, group: str) -> dict[str, Any]:
+async def _describe(bootstrap: str, group: str) -> GroupDescription:
     session = await connected(Target(tuple(bootstrap.split(",")), _ASK_SECONDS))
     try:
         return await describe_group(session, group, share=True)

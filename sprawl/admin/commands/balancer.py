@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
+from sprawl.admin.output import Cells
 from sprawl.admin.session import ask
 from sprawl.admin.times import utc
+from sprawl.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PlanApproval
 from sprawl.operations.errors import CONFLICT, PARTIAL
 
 app = typer.Typer()
@@ -21,14 +23,20 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin balancer status`
     """
-    found = ask(where, "GET", "/v1/balancer")
-    if for_people(output):
-        plan = found["plan"]
-        found["plan"] = f"{plan['id']}, {len(plan['moves'])} moves: sprawl-admin balancer apply" if plan else "-"
-        found["looked_at"] = utc(found["looked_at"])
-        size = found["size"]
-        found["size"] = f"{size['nodes']} nodes, {size['advised']} advised: {size['reason']}" if size else "-"
-    show(found, output, "nodes")
+    state = ask(where, "GET", "/v1/balancer", answer=BalancerState)
+    plan, size = state.plan, state.size
+    facts = {
+        "mode": state.mode,
+        "paused": state.paused,
+        "controller": state.controller,
+        "looked at": utc(state.looked_at),
+        "foreseen by": state.foreseen_by,
+        "held": state.held,
+        "worst": state.worst,
+        "plan": f"{plan.id}, {len(plan.moves)} moves: sprawl-admin balancer apply" if plan else None,
+        "size": f"{size.nodes} nodes, {size.advised} advised: {size.reason}" if size else None,
+    }
+    show(state, output, state.nodes, facts=facts)
 
 
 @app.command("plan")
@@ -37,13 +45,13 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin balancer plan`
     """
-    found = ask(where, "POST", "/v1/balancer/plan")
-    plan = found["plan"] or {"id": None, "moves": []}
-    if not plan["moves"]:
-        typer.echo(f"nothing is to be moved{': ' if found['held'] else ''}{found['held']}", err=True)
+    state = ask(where, "POST", "/v1/balancer/plan", answer=BalancerState)
+    plan = NewPlan(state.plan.id, state.held, state.plan.moves) if state.plan else NewPlan(None, state.held, [])
+    if not plan.moves:
+        typer.echo(f"nothing is to be moved{': ' if plan.held else ''}{plan.held}", err=True)
         if for_people(output):
             return
-    show({"plan": plan["id"], "held": found["held"], "moves": _shown(plan["moves"], output)}, output, "moves")
+    show(plan, output, plan.moves, columns=_move_cells)
 
 
 @app.command("apply")
@@ -58,19 +66,19 @@ def balancer_apply(
     Example: `sprawl-admin balancer apply --yes`
     """
     if not plan:
-        waiting = ask(where, "GET", "/v1/balancer")["plan"]
+        waiting = ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
         if waiting is None:
             typer.echo("no plan waits for approval", err=True)
             if not for_people(output):
                 show_rows([], output)
             return
-        plan = waiting["id"]
+        plan = waiting.id
         if not yes:
-            for each in waiting["moves"]:
-                typer.echo(f"{each['topic']}-{each['partition']}: {each['reason']}", err=True)
+            for move in waiting.moves:
+                typer.echo(f"{move.place}: {move.reason}", err=True)
     if not yes:
         typer.confirm(f"Make the moves of plan {plan}?", abort=True)
-    _done(ask(where, "POST", "/v1/balancer/approve", {"plan": plan}), output)
+    _done(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
 
 
 @app.command("undo")
@@ -81,7 +89,7 @@ def balancer_undo(where: NodeTarget, yes: Confirmed = False, output: OutputOptio
     """
     if not yes:
         typer.confirm("Revert the moves of the last plan?", abort=True)
-    _done(ask(where, "POST", "/v1/balancer/undo"), output)
+    _done(ask(where, "POST", "/v1/balancer/undo", answer=MadeMoves), output)
 
 
 @app.command("pause")
@@ -90,7 +98,7 @@ def balancer_pause(where: NodeTarget) -> None:
 
     Example: `sprawl-admin balancer pause`
     """
-    ask(where, "POST", "/v1/balancer/pause")
+    ask(where, "POST", "/v1/balancer/pause", answer=BalancerState)
     typer.echo("the balancer is paused")
 
 
@@ -100,7 +108,7 @@ def balancer_resume(where: NodeTarget) -> None:
 
     Example: `sprawl-admin balancer resume`
     """
-    mode = ask(where, "POST", "/v1/balancer/resume")["mode"]
+    mode = ask(where, "POST", "/v1/balancer/resume", answer=BalancerState).mode
     typer.echo(f"the balancer is running again in mode {mode}")
 
 
@@ -114,33 +122,28 @@ def balancer_history(
 
     Example: `sprawl-admin balancer history --limit 20`
     """
-    found = ask(where, "GET", f"/v1/balancer/history?limit={limit}")
-    show_rows(_shown(found, output), output)
+    moves = ask(where, "GET", f"/v1/balancer/history?limit={limit}", answer=list[MoveRow])
+    show_rows(moves, output, columns=_move_cells)
 
 
-def _done(done: dict[str, Any], output: Output | None) -> None:
-    show_rows(_shown(done["moves"], output), output)
-    if done["refused"]:
-        fail(f"the remaining moves were cancelled: {done['refused']}", PARTIAL if done["moves"] else CONFLICT)
+def _done(done: MadeMoves, output: Output | None) -> None:
+    show_rows(done.moves, output, columns=_move_cells)
+    if done.refused:
+        fail(f"the remaining moves were cancelled: {done.refused}", PARTIAL if done.moves else CONFLICT)
 
 
-def _shown(moves: list[dict[str, Any]], output: Output | None) -> list[dict[str, Any]]:
-    if not for_people(output):
-        return moves
-    return [
-        {
-            "time": utc(move["time"]),
-            "partition": f"{move['topic']}-{move['partition']}",
-            "what": move["what"],
-            "from": move["from"],
-            "to": move["to"],
-            "foreseen": _parts(move["foreseen"]),
-            "came": _parts(move["came"]),
-            "reason": move["reason"],
-        }
-        for move in moves
-    ]
+def _move_cells(move: MoveRow) -> Cells:
+    return {
+        "time": utc(move.time),
+        "partition": move.place,
+        "what": move.what,
+        "from": move.source,
+        "to": move.target,
+        "foreseen": _parts(move.foreseen),
+        "came": _parts(move.came),
+        "reason": move.reason,
+    }
 
 
 def _parts(used: list[float] | None) -> str:
-    return "-" if used is None else " ".join(f"{each:.0%}" for each in used)
+    return "-" if used is None else " ".join(f"{part:.0%}" for part in used)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 from rich.console import Console
@@ -12,9 +12,22 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show, show_rows
+from sprawl.admin.options import (
+    NodeTarget,
+    OutputOption,
+    Watch,
+    Yes,
+    described,
+    for_people,
+    listed,
+    show_rows,
+    shown_again,
+)
+from sprawl.admin.output import Cells, all_cells
 from sprawl.admin.session import Session, run
 from sprawl.admin.target import Target
+from sprawl.contract.brokers import ListedBroker
+from sprawl.contract.loads import ClientLoadRow, LoadRow
 from sprawl.operations.brokers import describe_broker, drain, last_copies, resume, unregister
 from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
@@ -35,14 +48,13 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
     Example: `sprawl-admin broker list`
     """
 
-    async def rows(session: Session) -> list[dict[str, Any]]:
+    async def rows(session: Session) -> list[ListedBroker]:
         brokers = await list_brokers_with_machines(session)
-        if not for_people(output):
-            return brokers
-        brokers.sort(key=lambda broker: (broker["rack"] or "", broker["machine"] or ""))
-        return [{"id": broker["id"], "machine": broker["machine"], **broker} for broker in brokers]
+        if for_people(output):
+            brokers.sort(key=lambda broker: (broker.rack or "", broker.machine or ""))
+        return brokers
 
-    listed(where, rows, output, watch)
+    listed(where, rows, output, watch, columns=lambda row: {"id": row.id, "machine": row.machine, **all_cells(row)})
 
 
 @app.command("load")
@@ -57,44 +69,45 @@ def broker_load(
     Example: `sprawl-admin broker load --clients`
     """
 
-    async def rows(session: Session) -> list[dict[str, Any]]:
+    async def rows(session: Session) -> list[LoadRow]:
         loads = await list_loads(session)
         for load in loads:
-            if load["unknown"]:
-                typer.echo(f"incomplete: broker {load['node']} {load['unknown']}", err=True)
+            if load.unknown:
+                typer.echo(f"incomplete: broker {load.node} {load.unknown}", err=True)
             elif not clients and (caveat := latency_caveat(load)):
-                typer.echo(f"broker {load['node']} is overloaded: {caveat}", err=True)
-        if clients:
-            return [_client_row(client) if for_people(output) else client for client in costliest_clients(loads)]
-        return [_load_row(load) if for_people(output) else load for load in loads]
+                typer.echo(f"broker {load.node} is overloaded: {caveat}", err=True)
+        return loads
 
-    listed(where, rows, output, watch)
+    if clients:
+        shown_again(where, rows, lambda loads: show_rows(costliest_clients(loads), output, columns=_client_row), watch)
+    else:
+        listed(where, rows, output, watch, columns=_load_row)
 
 
-def _load_row(load: dict[str, Any]) -> dict[str, Any]:
+def _load_row(load: LoadRow) -> Cells:
     return {
-        "node": load["node"],
-        "full": None if load.get("full") is None else f"{load['full']:.0%}",
-        "busy": None if load["busy"] is None else f"{load['busy']:.0%}",
-        "batches/s": load["batches_per_second"],
-        "wait ms": load.get("wait_ms"),
-        "produce ms": load["produce_p50_ms"],
-        "produce p99": load["produce_p99_ms"],
-        "commit p99": load["commit_p99_ms"],
-        "costliest client": client_name(load["clients"][0]) if load["clients"] else None,
+        "node": load.node,
+        "full": None if load.full is None else f"{load.full:.0%}",
+        "busy": None if load.busy is None else f"{load.busy:.0%}",
+        "batches/s": load.batches_per_second,
+        "wait ms": load.wait_ms,
+        "produce ms": load.produce_p50_ms,
+        "produce p99": load.produce_p99_ms,
+        "commit p99": load.commit_p99_ms,
+        "costliest client": client_name(load.clients[0]) if load.clients else None,
     }
 
 
-def _client_row(client: dict[str, Any]) -> dict[str, Any]:
+def _client_row(client: ClientLoadRow) -> Cells:
     return {
-        "node": client["node"],
+        "node": client.node,
         "client": client_name(client),
-        "user": client["principal"],
-        "host": client["host"],
-        "cost": f"{client['cost']:.0%}",
-        "batches/s": client["batches_per_second"],
-        "bytes/batch": round(client["batch_bytes"]),
-        "records/batch": client["batch_records"],
+        "user": client.principal,
+        "host": client.host,
+        "cost": f"{client.cost:.0%}",
+        "batches/s": client.batches_per_second,
+        "bytes/batch": round(client.batch_bytes),
+        "records/batch": client.batch_records,
     }
 
 
@@ -104,7 +117,7 @@ def broker_describe(where: Target, broker: Id, output: OutputOption = None) -> N
 
     Example: `sprawl-admin broker describe 1`
     """
-    show(run(where, lambda session: describe_broker(session, broker)), output, "directories")
+    described(where, lambda session: describe_broker(session, broker), output, lambda broker: broker.directories)
 
 
 @app.command("drain")

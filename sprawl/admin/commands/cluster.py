@@ -10,7 +10,7 @@ import typer
 from msgspec import UNSET, structs
 
 from sprawl.admin.errors import fail
-from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, numbers_in, show, show_rows
+from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, described, numbers_in, show, show_rows
 from sprawl.admin.output import Cells, all_cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
@@ -31,7 +31,7 @@ def cluster_describe(where: Target, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin cluster describe -o json`
     """
-    show(run(where, describe_cluster), output, "brokers")
+    described(where, describe_cluster, output, lambda cluster: cluster.brokers)
 
 
 @app.command("doctor")

@@ -5,43 +5,51 @@ Consumer groups and share groups take the same commands.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import cleandoc
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
 import typer
+from msgspec import UNSET
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
-from sprawl.admin.output import Output, say, show, visible
+from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc, waiting_row
+from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc
+from sprawl.contract.deliveries import PartitionDeliveries, WaitingRecord
+from sprawl.contract.groups import (
+    ConsumedPartition,
+    GroupDescription,
+    Rebalance,
+    RebalanceMember,
+    RebalanceOptions,
+    SharedPartition,
+)
+from sprawl.contract.partitions import NamedPartition
 from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
-from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, undo_seek
+from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, targets, undo_seek
 from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-Rows = list[dict[str, Any]]
 Group = Annotated[str, typer.Argument(help="The group's name.", autocompletion=completion.groups_of_kind)]
 
 
 class Commands:
     """Commands of one noun. Their help contains `{noun}` and `{example}`."""
 
-    def __init__(self, noun: str, example: str, wide: tuple[str, ...] = ()) -> None:
-        """`wide`: columns of partitions that only `--output wide` shows."""
+    def __init__(self, noun: str, example: str) -> None:
         self._noun = noun
         self._share = noun == "share"
-        self._wide = wide
         self.app = typer.Typer()
         verbs: dict[str, Callable[..., None]] = {
             "list": self.list_all,
@@ -58,7 +66,10 @@ class Commands:
 
         Example: `sprawl-admin {noun} list`
         """
-        listed(where, list_share_groups if self._share else list_groups, output, watch)
+        if self._share:
+            listed(where, list_share_groups, output, watch)
+        else:
+            listed(where, list_groups, output, watch)
 
     def describe(
         self,
@@ -81,19 +92,18 @@ class Commands:
             work = partial(describe_group, name=group, share=share, judged=True)
             shown_again(where, work, partial(self._show, output), watch)
 
-    def _show(self, output: Output | None, description: dict[str, Any]) -> None:
+    def _show(self, output: Output | None, group: GroupDescription) -> None:
         """Prints verdicts as paragraphs, because their commands must stay whole on any terminal."""
+        facts = {"name": group.name, "state": group.state, "coordinator": group.coordinator, "members": group.members}
+        show(group, output, group.partitions, facts=facts, narrow=_lag_cells)
         if not for_people(output):
-            show(description, output, "partitions", wide=self._wide)
             return
-        verdicts, unjudged = description.pop("verdicts"), description.pop("unjudged")
-        show(description, output, "partitions", wide=self._wide)
-        for verdict in verdicts:
+        for verdict in group.verdicts:
             say(f"\n{verdict.kind}: {visible(verdict.cause)}")
             if step := verdict.step_with_command:
                 say(f"  next: {visible(step)}")
-        if unjudged:
-            typer.echo(f"no verdict: {visible(unjudged)}", err=True)
+        if group.unjudged:
+            typer.echo(f"no verdict: {visible(group.unjudged)}", err=True)
 
     def delete(
         self,
@@ -171,19 +181,26 @@ class Commands:
                 fail(f"--to-datetime {moment}: a time is such as 2026-01-31T12:00:00 or 2026-01-31.", USAGE)
         aim, share = Aim(timestamp, offset, by), self._share
 
-        async def work(session: Session) -> Rows:
+        async def work(session: Session) -> Sequence[NamedPartition]:
             if undo:
                 return await undo_seek(session, group, execute=yes)
             rows = await plan_seek(session, group, topics or (), aim, share=share)
             if yes:
-                await seek(session, group, rows, share=share)
+                await seek(session, group, targets(rows), share=share)
             return rows
 
         show_rows(run(where, work, once=undo and yes), output)  # a second undo would undo the first
         typer.echo(f"{group} has new offsets" if yes else "nothing was changed; --yes does it", err=True)
 
 
-GROUPS: Final = Commands("group", "billing", wide=("epoch", "member", "client", "host"))
+def _lag_cells(row: ConsumedPartition | SharedPartition) -> Cells:
+    if isinstance(row, SharedPartition):
+        return all_cells(row)
+    place = {"id": row.id, "topic": row.topic, "partition": row.partition}
+    return {**place, "committed": row.committed, "end": row.end, "lag": row.lag}
+
+
+GROUPS: Final = Commands("group", "billing")
 SHARE_GROUPS: Final = Commands("share", "mails")
 app: Final = GROUPS.app
 
@@ -198,21 +215,20 @@ def group_rebalances(
 
     Example: `sprawl-admin group rebalances billing`
     """
-    rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/rebalances")
-    if for_people(output):
-        rows = [
-            {
-                "id": row["id"],
-                "began": utc(row["began"]),
-                "took": "-" if row["took_ms"] is None else lasted(row["took_ms"]),
-                "outcome": row["outcome"],
-                "members": row["members"],
-                "change": change(row),
-                "reason": row["reason"],
-            }
-            for row in rows
-        ]
-    show_rows(rows, output)
+    rebalances = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/rebalances", answer=list[Rebalance])
+    show_rows(rebalances, output, columns=_rebalance_cells)
+
+
+def _rebalance_cells(rebalance: Rebalance) -> Cells:
+    return {
+        "id": rebalance.generation,
+        "began": utc(rebalance.began_ms),
+        "took": None if rebalance.took_ms is None else lasted(rebalance.took_ms),
+        "outcome": rebalance.outcome,
+        "members": rebalance.members,
+        "change": change(rebalance),
+        "reason": rebalance.reason,
+    }
 
 
 @GROUPS.app.command("rebalance")
@@ -232,8 +248,9 @@ def group_rebalance(
 
     Example: `sprawl-admin group rebalance billing --yes`
     """
-    body = {"plan": not yes, **({} if member is None else {"member": member})}
-    show_rows(ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/rebalances", body), output)
+    body = RebalanceOptions(UNSET if member is None else member, plan=not yes)
+    members = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/rebalances", body, answer=list[RebalanceMember])
+    show_rows(members, output)
     typer.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
 
 
@@ -282,20 +299,33 @@ def share_deliveries(
 
     Example: `sprawl-admin share deliveries invoices --waiting`
     """
+    path = f"/v1/groups/{quote(group, safe='')}"
     if waiting:
-        rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/waiting?limit={limit}")
-        show_rows([waiting_row(row) for row in rows] if for_people(output) else rows, output)
-        return
-    rows = ask(where, "GET", f"/v1/groups/{quote(group, safe='')}/deliveries")
-    if for_people(output):
-        rows = [
-            {
-                "topic": row["topic"],
-                "partition": row["partition"],
-                "locked": row["locked"],
-                "oldest": age_text(row["oldest_lock_seconds"]) or "-",
-                "deliveries": counts_text(row["deliveries"]) or "-",
-            }
-            for row in rows
-        ]
-    show_rows(rows, output)
+        records = ask(where, "GET", f"{path}/waiting?limit={limit}", answer=list[WaitingRecord])
+        show_rows(records, output, columns=waiting_cells)
+    else:
+        partitions = ask(where, "GET", f"{path}/deliveries", answer=list[PartitionDeliveries])
+        show_rows(partitions, output, columns=_delivery_cells)
+
+
+def _delivery_cells(row: PartitionDeliveries) -> Cells:
+    return {
+        "topic": row.topic,
+        "partition": row.partition,
+        "locked": row.locked,
+        "oldest": age_text(row.oldest_lock_seconds),
+        "deliveries": counts_text(row.deliveries) or None,
+    }
+
+
+def waiting_cells(record: WaitingRecord) -> Cells:
+    pause = age_text(record.pause_seconds)
+    reason = f"pauses for {pause} after {record.deliveries} {'delivery' if record.deliveries == 1 else 'deliveries'}"
+    if record.behind is not None:
+        reason = f"waits for offset {record.behind}: "
+        if record.member_id is not None:
+            reason += f"consumer {record.member_id} has had it for {age_text(record.held_seconds)}"
+        else:
+            reason += "no consumer has it" if pause is None else f"pauses for {pause}"
+    place = {"topic": record.topic, "partition": record.partition, "offset": record.offset}
+    return {**place, "key": record.key, "reason": reason}

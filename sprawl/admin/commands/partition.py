@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 from urllib.parse import quote
 
 import typer
@@ -26,6 +26,8 @@ from sprawl.admin.output import all_cells
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import utc
+from sprawl.contract.balancer import BusyPartition, ClusterForecast
+from sprawl.contract.partitions import NamedPartition, ReplicaPlan
 from sprawl.contract.topics import LocatedSegment
 from sprawl.operations.errors import USAGE
 from sprawl.operations.partitions import describe_partition, elect, list_partitions, move, moves, plan_move
@@ -72,8 +74,8 @@ def partition_describe(where: Target, topic: Topic, partition: Partition, output
 
     Example: `sprawl-admin partition describe orders 0`
     """
-    found = run(where, lambda session: describe_partition(session, topic, partition))
-    show(found, output, "replicas")
+    description = run(where, lambda session: describe_partition(session, topic, partition))
+    show(description, output, description.replicas)
 
 
 @app.command("segments")
@@ -102,21 +104,14 @@ def partition_load(
 
     Example: `sprawl-admin partition load --limit 5`
     """
-    found = ask(where, "GET", f"/v1/forecast?limit={limit}")
-    if found["at"] is None:
-        typer.echo(found["why"], err=True)
-    columns = ("bytes_in", "bytes_out", "requests_in", "requests_out", "lag", "cpu")
-    show_rows(
-        [
-            {
-                "id": f"{each['topic']}-{each['partition']}",
-                **{column: each[column] for column in columns},
-                "soon": max(each["upper"]),
-            }
-            for each in found["partitions"]
-        ],
-        output,
-    )
+    forecast = ask(where, "GET", f"/v1/forecast?limit={limit}", answer=ClusterForecast)
+    if forecast.at is None:
+        typer.echo(forecast.why, err=True)
+    rows = []
+    for busy in forecast.partitions:
+        traffic = busy.bytes_in, busy.bytes_out, busy.requests_in, busy.requests_out
+        rows.append(BusyPartition(f"{busy.topic}-{busy.partition}", *traffic, busy.lag, busy.cpu, max(busy.upper)))
+    show_rows(rows, output)
 
 
 @app.command("move")
@@ -142,14 +137,14 @@ def partition_move(
         fail("Name the new brokers (--to 3,4), or use --cancel.", USAGE)
     if not to:
         run(where, lambda session: move(session, topic, {partition: None}))
-        row = {"id": f"{topic}-{partition}", "topic": topic, "partition": partition}
+        row = NamedPartition(f"{topic}-{partition}", topic, partition)
         report(f"{topic}-{partition}: the move is cancelled", [row], output)
         return
     brokers = numbers_in(",".join(to), "brokers are numbers with commas between them, such as 3,4.")
     if not brokers:
         fail("Name the new brokers: --to 3,4.", USAGE)
 
-    async def work(session: Session) -> list[dict[str, Any]]:
+    async def work(session: Session) -> list[ReplicaPlan]:
         rows = await plan_move(session, topic, partition, brokers)
         if yes:
             await move(session, topic, {partition: brokers})

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from sprawl.admin.options import OutputOption, show
+from sprawl.admin.options import OutputOption, described
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.operations.quorum import add_voter, describe_quorum, remove_voter
@@ -21,7 +21,7 @@ def quorum_describe(where: Target, output: OutputOption = None) -> None:
 
     Example: `sprawl-admin quorum describe`
     """
-    show(run(where, describe_quorum), output, "replicas")
+    described(where, describe_quorum, output, lambda quorum: quorum.replicas)
 
 
 @app.command("add-voter")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
 import typer
@@ -29,6 +29,7 @@ from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, lasted, utc
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
+from sprawl.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
 from sprawl.contract.topics import NamedTopic, NewTopic
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
@@ -249,18 +250,19 @@ def topic_due(
     Example: `sprawl-admin topic due orders.later`
     """
     path = f"/v1/topics/{quote(name, safe='')}/due"
-    found = ask(where, "POST", path) if now and yes else ask(where, "GET", f"{path}?limit={limit}")
-    rows = found["hours"]
+    method, query = ("POST", "") if now and yes else ("GET", f"?limit={limit}")
+    due = ask(where, method, path + query, answer=DueRecords)
     if for_people(output):
-        rows = [{"due_from": utc(each["from"]), "records": each["records"]} for each in rows]
-        rows += [{"due_from": "later", "records": found["later"]}] if found["later"] else []
-    show_rows(rows, output)
-    state = "are being delivered to" if now and yes and not found["problems"] else "wait for"
-    late = f"; up to {age_text(found['late_seconds'])} late" if (found["late_seconds"] or 0) >= 1 else ""
-    typer.echo(f"records that {state} {found['target']}: {found['records']}{late}", err=True)
+        rows = [{"due_from": utc(hour.start), "records": hour.records} for hour in due.hours]
+        show_rows([*rows, {"due_from": "later", "records": due.later}] if due.later else rows, output)
+    else:
+        show_rows(due.hours, output)
+    state = "are being delivered to" if now and yes and not due.problems else "wait for"
+    late = f"; up to {age_text(due.late_seconds)} late" if (due.late_seconds or 0) >= 1 else ""
+    typer.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
     if now and not yes:
         typer.echo("nothing was delivered; --yes does it", err=True)
-    if problems := [f"partition {each['partition']}: {each['problem']}" for each in found["problems"]]:
+    if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
         rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
         fail("\n".join(problems + rest), PARTIAL)
 
@@ -289,17 +291,12 @@ def topic_letters(
     Example: `sprawl-admin topic letters dlq.orders`
     """
 
-    async def work(session: Session) -> list[dict[str, Any]]:
+    async def work(session: Session) -> list[ListedLetter]:
         return [
-            {
-                "id": each.id,
-                "time": utc(each.record.timestamp),
-                "from": each.came_from,
-                "by": each.who,
-                "tries": each.tries,
-                "why": each.why,
-            }
-            for each in await read_letters(session, topic, StartPosition(tail=limit), partition)
+            ListedLetter(
+                letter.id, utc(letter.record.timestamp), letter.came_from, letter.who, letter.tries, letter.why
+            )
+            for letter in await read_letters(session, topic, StartPosition(tail=limit), partition)
         ]
 
     listed(where, work, output)
@@ -332,14 +329,14 @@ def topic_redrive(
     """
     wanted = [_place(each) for each in places or ()]
 
-    async def work(session: Session) -> tuple[list[dict[str, Any]], int]:
+    async def work(session: Session) -> tuple[list[ReturnedLetter], int]:
         if wanted:
             letters = await LetterSource(session).letters_at(topic, wanted)
         else:
             letters = await read_letters(session, topic, StartPosition(offset=first), partition)
         returns = await plan_redrive(LetterSource(session), letters, into)
         done = await redrive(session, returns) if yes else 0
-        return [each.row() for each in returns], done
+        return [planned.row(with_reason=True) for planned in returns], done
 
     rows, done = run(where, work, once=True)  # again would write some of them twice
     show_rows(rows, output)

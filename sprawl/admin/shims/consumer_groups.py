@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
 import typer
 
@@ -21,11 +21,12 @@ from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, 
 from sprawl.config.groups import duration_ms
 from sprawl.config.named_files import read_file
 from sprawl.config.text_files import EncodingError, decode_text
+from sprawl.contract.groups import ConsumedPartition, GroupDescription, GroupRow, PlannedOffset
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.groups import DEAD, GroupMembers, Partitions, delete_groups, describe_group, membership
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.seeking import Aim, forget, named_partitions, plan_seek, seek
+from sprawl.operations.seeking import Aim, forget, named_partitions, plan_seek, seek, targets
 
 _ACTIONS: Final = ("list", "describe", "delete", "reset-offsets", "delete-offsets")
 _NAME: Final = 15
@@ -69,15 +70,15 @@ def _flags() -> argparse.ArgumentParser:
 
 
 async def _groups(session: Session, given: argparse.Namespace) -> list[str]:
-    return [row["name"] for row in await _consumer_groups(session)] if given.all_groups else sorted(set(given.group))
+    return [row.name for row in await _consumer_groups(session)] if given.all_groups else sorted(set(given.group))
 
 
-async def _consumer_groups(session: Session) -> list[dict[str, Any]]:
+async def _consumer_groups(session: Session) -> list[GroupRow]:
     """Leaves out share groups, streams groups, and groups of Connect's workers, as Kafka's command does."""
     return [
         row
         for row in await list_groups(session)
-        if row["protocol"] in ("consumer", "") and row["type"].lower() in ("classic", "consumer")
+        if row.protocol in ("consumer", "") and row.type.lower() in ("classic", "consumer")
     ]
 
 
@@ -85,18 +86,17 @@ async def _list(session: Session, given: argparse.Namespace) -> Told:
     rows = [
         row
         for row in await _consumer_groups(session)
-        if _among(row["state"], given.state) and _among(row["type"], given.type)
+        if _among(row.state, given.state) and _among(row.type, given.type)
     ]
-    shown = {"GROUP": max(_NAME, *(len(row["name"]) for row in rows), 0) + 10}
+    shown = {"GROUP": max(_NAME, *(len(row.name) for row in rows), 0) + 10}
     if given.type is not None:
         shown["TYPE"] = 20
     if given.state is not None:
         shown["STATE"] = 20
     if len(shown) == 1:
-        return Told([row["name"] for row in rows])
-    told = {"GROUP": "name", "TYPE": "type", "STATE": "state"}
-    cells = [[row[told[each]].title() if each == "TYPE" else row[told[each]] for each in shown] for row in rows]
-    return Told(columns(shown, cells))
+        return Told([row.name for row in rows])
+    cells = [{"GROUP": row.name, "TYPE": row.type.title(), "STATE": row.state} for row in rows]
+    return Told(columns(shown, [[row[title] for title in shown] for row in cells]))
 
 
 def _among(value: str, wanted: str | None) -> bool:
@@ -122,26 +122,25 @@ async def _describe(session: Session, given: argparse.Namespace) -> Told:
             host, port = await session.address(coordinator)
             table = _state(group, found, f"{host}:{port}  ({coordinator})")
         else:
-            table = _offsets(group, (await describe_group(session, group))["partitions"], verbose=given.verbose)
+            table = _offsets(await describe_group(session, group), verbose=given.verbose)
         lines += ["", *table]
     return Told(lines, code)
 
 
-def _offsets(group: str, parts: list[dict[str, Any]], *, verbose: bool) -> list[str]:
+def _offsets(group: GroupDescription, *, verbose: bool) -> list[str]:
+    """Lists the partitions with a commit or a member, as Kafka's tool does. Its lag may be below 0."""
     widths = {"GROUP": _NAME, "TOPIC": _NAME, "PARTITION": 10}
-    names = ["topic", "partition"]
     if verbose:
         widths["LEADER-EPOCH"] = _NAME
-        names.append("epoch")
     widths |= dict.fromkeys(("CURRENT-OFFSET", "LOG-END-OFFSET", "LAG", "CONSUMER-ID", "HOST"), _NAME)
     widths["CLIENT-ID"] = 0
-    names += ["committed", "end", "lag", "member", "host", "client"]
     rows = []
-    for part in parts:
-        if part["committed"] is not None or part["member"] is not None:  # Kafka's tool knows no others
-            known = part["committed"] is not None and part["end"] is not None
-            rows.append({**part, "lag": part["end"] - part["committed"] if known else None})
-    return columns(widths, [[group, *(row[name] for name in names)] for row in rows])  # Kafka's lag may be below 0
+    for part in group.partitions:
+        if isinstance(part, ConsumedPartition) and (part.committed is not None or part.member is not None):
+            lag = None if part.committed is None or part.end is None else part.end - part.committed
+            place = [group.name, part.topic, part.partition, *([part.epoch] if verbose else [])]
+            rows.append([*place, part.committed, part.end, lag, part.member, part.host, part.client])
+    return columns(widths, rows)
 
 
 def _members(group: str, found: GroupMembers, *, verbose: bool) -> list[str]:
@@ -234,7 +233,7 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
     planned = read_plan(given.from_file) if given.from_file else {}
 
     async def work(session: Session) -> Told:
-        rows: list[dict[str, Any]] = []
+        rows: list[list[object]] = []
         errors: list[str] = []
         code = 0
         groups = await _groups(session, given)
@@ -242,23 +241,19 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
             try:
                 await _refuse_if_active(session, group)
                 aim = Aim(each=planned.get(group) or planned.get(None) or {}) if planned else _aim(given, session)
-                found = await plan_seek(session, group, given.topic, aim, only_committed=True)
-                _refuse_shift_from_nowhere(given, found)
+                plan = await plan_seek(session, group, given.topic, aim, only_committed=True)
+                _refuse_shift_from_nowhere(given, plan)
                 if given.execute:
-                    await seek(session, group, found)
+                    await seek(session, group, targets(plan))
             except ClusterRefusedError as problem:
                 errors += ["", f"Error: {problem}"]
                 code = problem.exit_code
                 continue
-            rows += [{"group": group, **row} for row in found]
-        names = ("topic", "partition", "target")
+            rows += [[group, row.topic, row.partition, row.target] for row in plan]
         if given.export:
-            plain = [[*([row["group"]] if len(groups) > 1 else []), *(row[name] for name in names)] for row in rows]
-            return Told([*errors, *(",".join(map(str, line)) for line in plain)], code)
+            return Told([*errors, *(",".join(map(str, row if len(groups) > 1 else row[1:])) for row in rows)], code)
         widths = {"GROUP": 15, "TOPIC": 15, "PARTITION": 10, "NEW-OFFSET": 0}
-        return Told(
-            [*errors, "", *columns(widths, [[row["group"], *(row[name] for name in names)] for row in rows])], code
-        )
+        return Told([*errors, "", *columns(widths, rows)], code)
 
     return work
 
@@ -339,8 +334,8 @@ async def _refuse_if_active(session: Session, group: str) -> None:
         )
 
 
-def _refuse_shift_from_nowhere(given: argparse.Namespace, rows: list[dict[str, Any]]) -> None:
-    nowhere = [row["id"] for row in rows if row["committed"] is None]
+def _refuse_shift_from_nowhere(given: argparse.Namespace, rows: list[PlannedOffset]) -> None:
+    nowhere = [row.id for row in rows if row.present is None]
     if given.shift_by is not None and nowhere:
         raise ClusterRefusedError(
             f"Cannot shift offset for partition {nowhere[0]} since there is no current committed offset", NOT_FOUND

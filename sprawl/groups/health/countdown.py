@@ -11,31 +11,9 @@ from dataclasses import dataclass
 from math import inf
 
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.unread import RetentionFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.storage.log_retention import Extent, GroupWait
-
-
-@dataclass(frozen=True, slots=True)
-class RetentionFacts:
-    """The segment of one record, as the leader sees it."""
-
-    segment_end: int
-    newest_ms: int
-    later_bytes: int
-    """Size of all later segments."""
-    segment_bytes: int
-    record_bytes: float
-    """Average size of the newest records."""
-    retention_ms: int
-    retention_bytes: int
-    closes_ms: int | None = None
-    """Time at which `segment.ms` closes the segment; None if it is closed."""
-    room_bytes: int = 0
-    """Bytes after which `segment.bytes` closes it."""
-    waits_for: tuple[str, ...] = ()
-    """Groups that the topic names for its retention to wait for."""
-    wait_bytes: int | None = None
-    """Size of the log up to which retention waits for them; None if it does not wait."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,62 +8,13 @@ from typing import Final
 
 from msgspec import Struct
 
+from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
-from sprawl.groups.health.countdown import RetentionFacts
-from sprawl.partitions.reader_notes import ReaderReset
 
 BEHIND_SECONDS: Final = 30.0
 """Age of the next record from which a group is behind. Below it, no leader is asked about the group."""
 NEAR_OFFSETS: Final = 100
 """Offsets of markers and aborted records that may lie between a commit and the open transaction that holds it up."""
-
-
-@dataclass(frozen=True, slots=True)
-class NextRecord:
-    """The first record from an offset on that is no transaction marker and is not aborted."""
-
-    offset: int
-    """If there is none, the offset up to which the leader has read."""
-    time_ms: int | None
-    """None if there is none."""
-    markers_until: int
-    """The offset behind the markers that come before any other batch."""
-
-
-@dataclass(frozen=True, slots=True)
-class KeySample:
-    """The most frequent key among the newest records of a partition."""
-
-    key: str | None
-    share: float
-
-
-@dataclass(frozen=True, slots=True)
-class OpenTransaction:
-    producer_id: int
-    transactional_id: str
-    client: str
-    """Empty if the producer began at another coordinator."""
-    age_seconds: float
-    timeout_seconds: float
-
-
-@dataclass(frozen=True, slots=True)
-class UnreadFacts:
-    """The answer of a leader about the records from one offset on. Nodes send it to each other as JSON."""
-
-    stable: int
-    """The last stable offset."""
-    open_producer: int | None = None
-    """Producer id of the open transaction at `stable`."""
-    transaction: OpenTransaction | None = None
-    """The same transaction, if a coordinator knows it."""
-    retention: RetentionFacts | None = None
-    next_record: NextRecord | None = None
-    keys: KeySample | None = None
-    resets: tuple[ReaderReset, ...] = ()
-    starts: int = 0
-    """Connections that have begun to fetch at this offset."""
 
 
 class PartitionLag(Struct, frozen=True, gc=False):

@@ -1,23 +1,28 @@
-"""The balancer's requests for operators: a name and JSON in, JSON out, with authorization.
-
-The active controller answers; other nodes forward the request (`handlers/forwarder.py`).
-"""
+"""Answers the calls of operators to the balancer, on the active controller."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING
 
+from sprawl.contract.balancer import (
+    BalancedNode,
+    BalancerState,
+    MadeMoves,
+    MoveRow,
+    NeededNodes,
+    PauseOrder,
+    PlanApproval,
+    RowLimit,
+    SizeAdvice,
+    WaitingPlan,
+)
+from sprawl.contract.calls import NoQuery
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
-from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.move_journal import BalancerMove
     from sprawl.intelligence.balancer.service import BalancerService, Evaluation, PlanResult
     from sprawl.intelligence.scaling.service import ScalingService
-
-_READS: Final = ("state", "history", "plan")
-_CHANGES: Final = ("approve", "undo", "pause")
 
 
 class Orders:
@@ -26,79 +31,80 @@ class Orders:
         self._scaling = scaling
         self._authorizer = authorizer
 
-    async def do(self, requester: Requester, given: Mapping[str, Any]) -> Any:
-        """Raises `ApiError`, `ClientError`."""
-        order, balancer, known = given.get("order"), self._balancer, _READS + _CHANGES
-        if order not in known:
-            raise ApiError(ErrorCode.INVALID_REQUEST, f"unknown balancer request; known: {', '.join(known)}")
-        check_access(self._authorizer, requester, Operation.DESCRIBE if order in _READS else Operation.ALTER, CLUSTER)
-        match order:
-            case "history":
-                return [_move(each) for each in (await balancer.history())[-int(given["limit"]) :]]
-            case "approve":
-                return _done(await balancer.approve(str(given["plan"])))
-            case "undo":
-                return _done(await balancer.undo())
-            case "plan":
-                await balancer.plan()
-            case "pause":
-                await balancer.pause(bool(given["paused"]))
-        return {
-            "mode": balancer.mode.value,
-            "paused": balancer.paused,
-            "controller": balancer.node_id,
-            **_look(balancer.last),
-            "size": self._size(),
-        }
+    async def history(self, requester: Requester, query: RowLimit) -> list[MoveRow]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return [_move(move) for move in (await self._balancer.history())[-query.limit :]]
 
-    def _size(self) -> dict[str, Any] | None:
-        advice = self._scaling.advice
-        if advice is None:
-            return None
-        hours = [{"in": hour, "nodes": nodes} for hour, nodes in sorted(advice.hours.items())]
-        return {"nodes": self._scaling.nodes, "advised": advice.nodes, "reason": advice.reason, "hours": hours}
+    async def approve(self, requester: Requester, query: PlanApproval) -> MadeMoves:
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        return _made(await self._balancer.approve(query.plan))
+
+    async def undo(self, requester: Requester, _: NoQuery) -> MadeMoves:
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        return _made(await self._balancer.undo())
+
+    async def pause(self, requester: Requester, query: PauseOrder) -> BalancerState:
+        check_access(self._authorizer, requester, Operation.ALTER, CLUSTER)
+        await self._balancer.pause(query.paused)
+        return self._state()
+
+    async def plan(self, requester: Requester, _: NoQuery) -> BalancerState:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        await self._balancer.plan()
+        return self._state()
+
+    async def state(self, requester: Requester, _: NoQuery) -> BalancerState:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return self._state()
+
+    def _state(self) -> BalancerState:
+        balancer = self._balancer
+        state = BalancerState(balancer.mode.value, balancer.paused, balancer.node_id)
+        if balancer.last is not None:
+            _add_evaluation(state, balancer.last)
+        if (advice := self._scaling.advice) is not None:
+            hours = [NeededNodes(hour, nodes) for hour, nodes in sorted(advice.hours.items())]
+            state.size = SizeAdvice(self._scaling.nodes, advice.nodes, advice.reason, hours)
+        return state
 
 
-def _look(look: Evaluation | None) -> dict[str, Any]:
-    if look is None:
-        return {"looked_at": None, "foreseen_by": None, "held": "", "worst": None, "nodes": [], "plan": None}
+def _add_evaluation(state: BalancerState, evaluation: Evaluation) -> None:
     from sprawl.intelligence.balancer.moves import Goal
 
-    survey, proposal = look.survey, look.proposal
+    survey, proposal = evaluation.survey, evaluation.proposal
     cpu, network = survey.used(Goal.CPU), survey.used(Goal.NETWORK)
-    known = survey.resources and look.outlook is not None
-    return {
-        "looked_at": look.time_ms,
-        "foreseen_by": look.outlook.foreseen_by if known and look.outlook is not None else None,
-        "held": proposal.held.value,
-        "worst": round(proposal.worst, 4) if known else None,
-        "nodes": [{"id": id_, "cpu": _part(cpu.get(id_)), "network": _part(network.get(id_))} for id_ in survey.nodes],
-        "plan": {"id": proposal.id, "moves": [_move(each) for each in proposal.moves]} if proposal.moves else None,
-    }
+    state.looked_at = evaluation.time_ms
+    state.held = proposal.held.value
+    state.nodes = [BalancedNode(node, _part(cpu.get(node)), _part(network.get(node))) for node in survey.nodes]
+    if survey.resources and evaluation.outlook is not None:
+        state.foreseen_by = evaluation.outlook.foreseen_by
+        state.worst = _part(proposal.worst)
+    if proposal.moves:
+        state.plan = WaitingPlan(proposal.id, [_move(move) for move in proposal.moves])
 
 
 def _part(value: float | None) -> float | None:
     return None if value is None else round(value, 4)
 
 
-def _move(made: BalancerMove) -> dict[str, Any]:
-    foreseen = made.foreseen
-    return {
-        "id": made.id,
-        "time": made.time_ms,
-        "topic": made.topic,
-        "partition": made.partition,
-        "what": made.what.value,
-        "from": made.source,
-        "to": made.target,
-        "goal": made.goal.name.lower(),
-        "reason": made.reason,
-        "minutes": foreseen.minutes,
-        "foreseen": None if foreseen.source is None else [_part(foreseen.source), _part(foreseen.target)],
-        "came": None if made.came is None else [_part(each) for each in made.came],
-        "undoes": made.undoes or None,
-    }
+def _move(made: BalancerMove) -> MoveRow:
+    source, target = made.foreseen.source, made.foreseen.target
+    return MoveRow(
+        id=made.id,
+        time=made.time_ms,
+        topic=made.topic,
+        partition=made.partition,
+        what=made.what.value,
+        source=made.source,
+        target=made.target,
+        goal=made.goal.name.lower(),
+        reason=made.reason,
+        minutes=made.foreseen.minutes,
+        foreseen=None if source is None or target is None else [round(source, 4), round(target, 4)],
+        came=None if made.came is None else [round(part, 4) for part in made.came],
+        undoes=made.undoes or None,
+    )
 
 
-def _done(done: PlanResult) -> dict[str, Any]:
-    return {"moves": [_move(each) for each in done.made], "refused": done.refused or None}
+def _made(result: PlanResult) -> MadeMoves:
+    return MadeMoves([_move(move) for move in result.made], result.refused or None)

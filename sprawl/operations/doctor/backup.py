@@ -25,16 +25,16 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
     backup = facts.backup
     if backup is None:
         return
-    if backup["unknown"]:
-        level, cause = Level.UNKNOWN, f"the age of the backup is unknown: {backup['unknown']}"
+    if backup.age_seconds is None:
+        level, cause = Level.UNKNOWN, f"the age of the backup is unknown: {backup.unknown}"
     else:
-        age = duration_text(max(backup["age_seconds"], 1))
-        level, cause = Level.OK, f"a restore from the bucket would lose the last {age} at most ({backup['oldest']})"
-    if backup["overdue"]:
+        age = duration_text(max(backup.age_seconds, 1))
+        level, cause = Level.OK, f"a restore from the bucket would lose the last {age} at most ({backup.oldest})"
+    if backup.overdue:
         level, cause = Level.WARNING, f"{cause}. The bucket is further behind than sprawl.tier.backup.age.ms allows"
     step = "if this lasts, look for errors of the store in the brokers' logs, and for a hanging transaction"
     yield BACKUP_AGE.about([], cause, None if level is Level.OK else step, level=level)
-    if topics := backup["topics_without_backup"]:
+    if topics := backup.topics_without_backup:
         cause = "not in the backup, because the cloud tier is off, or its uploads are off or delayed"
         command = f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true"
         yield NOT_BACKED_UP.about(topics_of(topics), cause, "for each", command)

@@ -7,10 +7,11 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from sprawl.client.topic_client import Leader, fetch_of
 from sprawl.config.delays import DELIVER_TO
+from sprawl.contract.brokers import BrokerRow
 from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
 from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.operations.acls import entries
@@ -120,9 +121,9 @@ async def facts_of(
                 denied.add(check)
             return otherwise
 
-    active = tuple(each["id"] for each in brokers if each["state"] == "active")
+    active = tuple(broker.id for broker in brokers if broker.is_active)
     silent = tuple(await cluster.silent(active))
-    fenced = tuple(each["id"] for each in brokers if each["state"] != "active")
+    fenced = tuple(broker.id for broker in brokers if not broker.is_active)
     controller, voters, skew = await attempt(
         DoctorCheck.CONTROLLER, _quorum(cluster, {*silent, *fenced}), (None, (), None)
     )
@@ -151,7 +152,7 @@ async def facts_of(
         active=active,
         fenced=fenced,
         machines=machines,
-        racks={broker["id"]: broker["rack"] for broker in brokers if broker["rack"]},
+        racks={broker.id: broker.rack for broker in brokers if broker.rack},
         starts={each: await _start_command(cluster, each) for each in fenced},
         placed=tuple(placed),
         controller=controller,
@@ -164,7 +165,7 @@ async def facts_of(
         hung=tuple(broker for broker in fenced if closed_ports.get(broker) is False),
         stopped=tuple(broker for broker in silent if closed_ports.get(broker)),
         loads=loads or (),
-        backup=backup if backup is not None and backup["enabled"] else None,
+        backup=backup if backup is not None and backup.enabled else None,
         unknown=unknown,
         denied=denied,
         features=[] if silent else await attempt(DoctorCheck.SETTINGS, list_features(cluster), []),
@@ -202,15 +203,15 @@ def _missing_for_outages(placed: Sequence[Placed], settings: Collection[str], vo
 
 
 async def _closed_ports(
-    cluster: ClusterQueries, brokers: Sequence[Mapping[str, Any]], away: Collection[int]
+    cluster: ClusterQueries, brokers: Sequence[BrokerRow], away: Collection[int]
 ) -> dict[int, bool]:
     """Tells for the brokers that are away whether their port is closed. An address that brokers share is a proxy's, and
     tells nothing."""
-    addresses = [(broker["host"], broker["port"]) for broker in brokers]
+    addresses = [(broker.host, broker.port) for broker in brokers]
     own = {
-        broker["id"]: address
+        broker.id: address
         for broker, address in zip(brokers, addresses, strict=True)
-        if broker["id"] in away and addresses.count(address) == 1
+        if broker.id in away and addresses.count(address) == 1
     }
     closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in own.values()))
     return dict(zip(own, closed, strict=True))

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Final
 
 from sprawl.contract.alerts import Alert
+from sprawl.contract.brokers import FeatureLevel
 from sprawl.contract.diagnosis import (
     DoctorCheck,
 )
+from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk
@@ -48,7 +50,7 @@ class Facts:
     deserted: Collection[str] = ()
     """Groups without members."""
     verdicts: Sequence[Verdict] = ()
-    features: Sequence[Mapping[str, Any]] = ()
+    features: Sequence[FeatureLevel] = ()
     """Features with their level, and the highest that all brokers support."""
     alerts: Sequence[Alert] = ()
     damaged: tuple[Placed, ...] = ()
@@ -63,9 +65,9 @@ class Facts:
     """Silent brokers whose port is closed. Without a controller, they are never fenced."""
     secret_files: Mapping[int, str] = field(default_factory=dict)
     """The secret's file of each broker that answers, or an empty text. Is only collected without a controller."""
-    loads: Sequence[Mapping[str, Any]] = ()
+    loads: Sequence[LoadRow] = ()
     """Load of each node, as `GET /v1/load` returns it."""
-    backup: Mapping[str, Any] | None = None
+    backup: ClusterBackup | None = None
     """Age of the backup, as `GET /v1/backup` returns it. None without a cloud tier, and in a quick examination."""
     unknown: Mapping[DoctorCheck, str] = field(default_factory=dict)
     """Checks whose facts could not be had, and why."""

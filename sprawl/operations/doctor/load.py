@@ -26,12 +26,12 @@ OVERLOADED: Final = ProblemKind("overloaded", DoctorCheck.LOAD, Level.WARNING, "
 def check_loads(facts: Facts) -> Iterator[Finding]:
     alerts = {alert.node: alert for alert in alerts_of(facts, DoctorCheck.LOAD)}
     for load in facts.loads:
-        node = load["node"]
+        node = load.node
         subjects = [Subject.broker(node)]
         if node in facts.silent or node not in facts.active:
             continue  # the check of brokers names it
-        if load["unknown"]:
-            yield unchecked(DoctorCheck.LOAD).about(subjects, load["unknown"], f"check again, or upgrade broker {node}")
+        if load.unknown:
+            yield unchecked(DoctorCheck.LOAD).about(subjects, load.unknown, f"check again, or upgrade broker {node}")
         elif (alert := alerts.get(node)) is not None:
             yield OVERLOADED.about(subjects, load_sentence(load), alert.step or alert.text, level=level_of(alert))
         else:

@@ -125,11 +125,7 @@ def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
 
 
 def _features(facts: Facts) -> Iterator[Finding]:
-    low = [
-        Subject(SubjectType.FEATURE, feature["name"])
-        for feature in facts.features
-        if feature["level"] < feature["highest"]
-    ]
+    low = [Subject(SubjectType.FEATURE, feature.name) for feature in facts.features if feature.level < feature.highest]
     if low:
         cause = "all brokers support a higher level of these features"
         yield FEATURE_LOW.about(low, cause, command="sprawl-admin feature alter --yes")

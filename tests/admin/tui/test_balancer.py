@@ -5,12 +5,11 @@ from __future__ import annotations
 from typing import Any, cast
 
 import pytest
+from msgspec import convert, to_builtins
 
 from sprawl.admin.tui.listing import Row
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.balancer import BalancerView
-from sprawl.api.balancing import DONE, MOVE, STATE
-from sprawl.api.shapes import validate
 from sprawl.operations.errors import ClusterRefusedError
 
 MOVED: dict[str, Any] = {
@@ -46,19 +45,17 @@ class Answers:
     """Stands in for `ClusterAccess` and records its calls."""
 
     def __init__(self, state: dict[str, Any], refused: str | None = None) -> None:
-        validate(STATE, state)
         self.state = state
         self.done = {"moves": [], "refused": refused}
-        validate(DONE, self.done)
         self.made = [{**MOVED, "id": "m0", "came": [0.72, 0.55]}]
         self.asked: list[tuple[str, Any]] = []
 
-    async def get(self, path: str) -> Any:
-        return self.made if "history" in path else self.state
+    async def get(self, path: str, answer: type) -> Any:
+        return convert(self.made if "history" in path else self.state, answer)
 
-    async def post(self, path: str, body: Any = None) -> Any:
-        self.asked.append((path, body))
-        return self.done
+    async def post(self, path: str, body: Any = None, *, answer: type) -> Any:
+        self.asked.append((path, to_builtins(body)))
+        return convert(self.done, answer)
 
 
 def access(answers: Answers) -> ClusterAccess:
@@ -66,7 +63,6 @@ def access(answers: Answers) -> ClusterAccess:
 
 
 async def test_balancer_view_lists_pending_moves_before_completed_ones() -> None:
-    validate(MOVE, MOVED)
     found = await BalancerView().look(access(Answers(SEEN)))
     assert [row.cells[0] for row in found.rows] == ["waits", "moved"]
     assert [row.cells[6:8] for row in found.rows] == [("70% 60%", None), ("70% 60%", "72% 55%")]

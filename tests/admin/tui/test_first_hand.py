@@ -5,39 +5,25 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any, cast
 
-from msgspec import convert
+from msgspec import convert, structs
 
 from sprawl.admin.times import change, stood_still, summary
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.groups import RebalancesView
 from sprawl.admin.tui.views.partitions import SegmentsView
-from sprawl.api.groups import REBALANCE
-from sprawl.api.shapes import validate
+from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 
 NOW = 1_766_000_000_000
 MINUTE = 60_000
-PARTY = {"id": "m-1", "client_id": "billing", "host": "/10.0.0.7"}
-CALM: dict[str, Any] = {
-    "id": 4,
-    "began": NOW - 30 * MINUTE,
-    "took_ms": 3000,
-    "outcome": "done",
-    "reason": "m-1 joined (no reason given)",
-    "members": 12,
-    "joined": 12,
-    "left": 0,
-    "who_joined": [PARTY] * 10,
-    "who_left": [],
-}
-OPEN = {**CALM, "id": 5, "began": NOW - MINUTE, "took_ms": None, "outcome": "under way", "joined": 0, "who_joined": []}
+PARTY = RebalanceMember("m-1", "billing", "/10.0.0.7")
+CALM = Rebalance(4, NOW - 30 * MINUTE, 3000, RebalanceOutcome.DONE, members=12, joined=12, who_joined=(PARTY,) * 10)
+OPEN = Rebalance(5, NOW - MINUTE, members=12)
 
 
 class Answer:
     """Stands in for `ClusterAccess`."""
 
-    def __init__(self, shape: dict[str, Any], *found: dict[str, Any]) -> None:
-        for each in found:
-            validate(shape, each)
+    def __init__(self, *found: object) -> None:
         self.found = list(found)
         self.asked: list[str] = []
         self.session = SimpleNamespace(now_ms=lambda: NOW)
@@ -50,19 +36,21 @@ class Answer:
 def test_rebalance_names_first_ten_joined_members_and_counts_the_rest() -> None:
     assert change(CALM) == " ".join(["+billing@10.0.0.7"] * 10) + " and 2 more"
     assert change(OPEN) == "as before"
-    assert change({**OPEN, "left": 1, "who_left": [PARTY]}) == "-billing@10.0.0.7"
+    assert change(structs.replace(OPEN, left=1, who_left=(PARTY,))) == "-billing@10.0.0.7"
 
 
 def test_a_group_that_rebalances_stands_still_until_now() -> None:
     still = stood_still([CALM, OPEN], NOW)
     assert sum(still) == 3000 + MINUTE
     assert still[-1] == MINUTE
-    assert stood_still([{**CALM, "began": NOW - 61 * MINUTE}], NOW) == [0.0] * len(still), "longer ago than an hour"
+    assert stood_still([structs.replace(CALM, began_ms=NOW - 61 * MINUTE)], NOW) == [0.0] * len(still), (
+        "longer ago than an hour"
+    )
     assert summary([CALM, OPEN], NOW).startswith("2 in the last hour; under way since")
 
 
 async def test_the_timeline_shows_when_and_for_how_long() -> None:
-    answer = Answer(cast("dict[str, Any]", REBALANCE), CALM, OPEN)
+    answer = Answer(CALM, OPEN)
     found = await RebalancesView("a/b").look(cast("ClusterAccess", answer))
     assert answer.asked == ["/v1/groups/a%2Fb/rebalances"]
     assert [row.cells[2:5] for row in found.rows] == [("3.0 s", "done", 12), (None, "under way", 12)]
@@ -76,7 +64,7 @@ async def test_segments_say_where_they_are_and_how_old() -> None:
         {"id": 10, "end_offset": 20, "bytes": 50, "newest": NOW - 90 * MINUTE, "tier": "both", "active": False},
         {"id": 20, "end_offset": 20, "bytes": 0, "newest": None, "tier": "disk", "active": True},
     ]
-    found = await SegmentsView.of("orders 3").look(cast("ClusterAccess", Answer({}, *parts)))
+    found = await SegmentsView.of("orders 3").look(cast("ClusterAccess", Answer(*parts)))
     assert [row.cells[4:] for row in found.rows] == [
         ("3 d", "cloud"),
         ("2 h", "disk and cloud"),

@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from typing import Any, cast
 
+from msgspec import convert
+
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views.balancer import ForecastView
-from sprawl.api.balancing import FORECAST
-from sprawl.api.shapes import validate
 
 
 class Answer:
     def __init__(self, found: dict[str, Any]) -> None:
-        validate(FORECAST, found)
         self.found = found
 
-    async def get(self, path: str) -> Any:
-        return self.found
+    async def get(self, path: str, answer: type) -> Any:
+        return convert(self.found, answer)
 
 
 async def test_each_partition_is_shown_with_what_it_will_carry() -> None:

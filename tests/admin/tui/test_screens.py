@@ -33,8 +33,7 @@ async def produce(hands: Hands, topic: str, *values: str) -> None:
 
 
 async def commit(hands: Hands, group: str, offset: int) -> None:
-    row = {"topic": "orders", "partition": 0, "target": offset}
-    await hands.app.connection.ask(lambda access: seek(access.session, group, [row]))
+    await hands.app.connection.ask(lambda access: seek(access.session, group, {("orders", 0): offset}))
 
 
 async def test_first_screen_shows_cluster_health_and_hot_partitions(cluster: Cluster) -> None:

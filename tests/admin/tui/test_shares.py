@@ -6,10 +6,12 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec import convert
 
 from sprawl.admin.tui.view import ClusterAccess
 from sprawl.admin.tui.views import groups
 from sprawl.admin.tui.views.groups import GroupOffsetsView
+from sprawl.contract.groups import LagRow
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import SHARE, GroupMembers, GroupPosition, GroupProgress, MemberDescription
 
@@ -20,7 +22,7 @@ FOUND = GroupProgress(
     positions={("mails", 0): GroupPosition(offset=7, end=12, lag=5)},
 )
 TOLD = {
-    "/v1/groups/mails/lag": [{"topic": "mails", "partition": 0, "lag_seconds": 2.5}],
+    "/v1/groups/mails/lag": [LagRow("mails", 0, 7, 12, 5, lag_seconds=2.5)],
     "/v1/groups/mails/deliveries": [
         {
             "topic": "mails",
@@ -34,10 +36,10 @@ TOLD = {
 
 
 def access(told: dict[str, Any]) -> ClusterAccess:
-    async def get(path: str, *, broker: int | None = None) -> Any:
+    async def get(path: str, *, answer: type, broker: int | None = None) -> Any:
         if path not in told:
             raise ClusterRefusedError("no broker serves HTTP")
-        return told[path]
+        return convert(told[path], answer)
 
     return cast("ClusterAccess", SimpleNamespace(session=None, get=get))
 
@@ -61,7 +63,7 @@ def settings(monkeypatch: pytest.MonkeyPatch) -> list[dict[str, Any]]:
 
 
 async def test_deliveries_and_dead_letters_are_shown(settings: list[dict[str, Any]]) -> None:
-    settings.append({"name": "errors.deadletterqueue.topic.name", "value": "dlq.mails"})
+    settings.append(SimpleNamespace(name="errors.deadletterqueue.topic.name", value="dlq.mails"))
     view = GroupOffsetsView("mails", share=True)
     found = await view.look(access(TOLD))
     assert found.rows[0].cells == ("mails", "0", 7, 12, 5, 2.5, "2 x 1, 1 x 3", "4.0 s", "2 members")

@@ -12,20 +12,17 @@ from msgspec import structs
 from sprawl.contract.diagnosis import (
     Level,
 )
+from sprawl.contract.unread import KeySample, NextRecord, RetentionFacts, UnreadFacts
 from sprawl.contract.verdicts import Verdict
 from sprawl.groups.health.arrivals import ExpectedArrivals
-from sprawl.groups.health.countdown import RetentionFacts
 from sprawl.groups.health.facts import (
     BEHIND_SECONDS,
     GroupEvent,
     GroupFacts,
-    KeySample,
     MemberFacts,
     MemberJoined,
     MemberLeft,
-    NextRecord,
     PartitionLag,
-    UnreadFacts,
 )
 from sprawl.groups.health.judge import GroupJudge
 from sprawl.groups.health.losses import UnreadLoss

@@ -14,20 +14,10 @@ from sprawl.contract.diagnosis import (
     DoctorCheck,
     Level,
 )
+from sprawl.contract.unread import KeySample, NextRecord, OpenTransaction, ReaderReset
 from sprawl.contract.verdicts import Verdict, VerdictKind
-from sprawl.groups.health.facts import (
-    GroupFacts,
-    KeySample,
-    MemberFacts,
-    MemberJoined,
-    MemberLeft,
-    NextRecord,
-    OffsetsFetched,
-    OpenTransaction,
-    PartitionLag,
-)
+from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.partitions.reader_notes import ReaderReset
 from tests.alerts.staged import holding, verdict_of
 from tests.groups.health.application import DAY, HOUR, MINUTE, Application
 

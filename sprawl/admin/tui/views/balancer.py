@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from sprawl.admin.times import local
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.survey import spark
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, View, ViewContent
 from sprawl.admin.tui.views.partitions import PartitionsView
+from sprawl.contract.balancer import BalancerState, ClusterForecast, ForeseenPartition, MadeMoves, MoveRow, PlanApproval
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 
 _HISTORY: Final = 200
@@ -23,11 +24,11 @@ class BalancerView(View):
     columns = header("STATE", "(TIME)", "PARTITION", "WHAT", "FROM>", "TO>", "FORESEEN", "CAME", "REASON")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        state = await access.get("/v1/balancer")
-        history = await access.get(f"/v1/balancer/history?limit={_HISTORY}")
-        waiting = state["plan"]["moves"] if state["plan"] else []
-        rows = [_row(each, "waits", Tone.WARNING) for each in waiting]
-        rows += [_row(each, "undone" if each["undoes"] else "moved", Tone.PLAIN) for each in reversed(history)]
+        state = await access.get("/v1/balancer", answer=BalancerState)
+        history = await access.get(f"/v1/balancer/history?limit={_HISTORY}", answer=list[MoveRow])
+        waiting = state.plan.moves if state.plan else []
+        rows = [_row(move, "waits", Tone.WARNING) for move in waiting]
+        rows += [_row(move, "undone" if move.undoes else "moved", Tone.PLAIN) for move in reversed(history)]
         return ViewContent(tuple(rows), _notes(state))
 
     def open(self, row: Row) -> View:
@@ -41,47 +42,47 @@ class BalancerView(View):
         )
 
 
-def _notes(state: dict[str, Any]) -> tuple[Note, ...]:
-    mode = state["mode"] + (", paused" if state["paused"] else "")
-    seen = "not looked yet" if state["looked_at"] is None else f"looked at {local(state['looked_at'])}"
-    told = f"{mode}; controller {state['controller']}, {seen}, foresees by {state['foreseen_by'] or 'nothing yet'}"
-    nodes = "  ".join(f"{each['id']}: {_part(each['cpu'])} / {_part(each['network'])}" for each in state["nodes"])
-    notes = [Note("mode", told, Tone.WARNING if state["paused"] else Tone.PLAIN)]
-    notes += [Note("cpu / network", f"{nodes or '-'}  at most, in half an hour: {_part(state['worst'])}")]
-    return (*notes, Note("held", state["held"], Tone.WARNING)) if state["held"] else tuple(notes)
+def _notes(state: BalancerState) -> tuple[Note, ...]:
+    mode = state.mode + (", paused" if state.paused else "")
+    seen = "not looked yet" if state.looked_at is None else f"looked at {local(state.looked_at)}"
+    told = f"{mode}; controller {state.controller}, {seen}, foresees by {state.foreseen_by or 'nothing yet'}"
+    nodes = "  ".join(f"{node.id}: {_part(node.cpu)} / {_part(node.network)}" for node in state.nodes)
+    notes = [Note("mode", told, Tone.WARNING if state.paused else Tone.PLAIN)]
+    notes += [Note("cpu / network", f"{nodes or '-'}  at most, in half an hour: {_part(state.worst)}")]
+    return (*notes, Note("held", state.held, Tone.WARNING)) if state.held else tuple(notes)
 
 
-def _row(move: dict[str, Any], state: str, tone: Tone) -> Row:
-    what = f"{move['topic']}-{move['partition']}", move["what"], str(move["from"]), str(move["to"])
-    why = _pair(move["foreseen"]), _pair(move["came"]), move["reason"]
-    return Row(f"{state} {move['id']}", (state, local(move["time"]), *what, *why), tone)
+def _row(move: MoveRow, state: str, tone: Tone) -> Row:
+    what = move.place, move.what, str(move.source), str(move.target)
+    why = _pair(move.foreseen), _pair(move.came), move.reason
+    return Row(f"{state} {move.id}", (state, local(move.time), *what, *why), tone)
 
 
 async def _approve(access: ClusterAccess, row: Row, _: str) -> Plan:
-    plan = (await access.get("/v1/balancer"))["plan"]
+    plan = (await access.get("/v1/balancer", answer=BalancerState)).plan
     if plan is None:
         raise ClusterRefusedError("no plan waits for approval", CONFLICT)
     return Plan(
-        f"Make the {len(plan['moves'])} moves of the plan that waits?",
-        [f"{each['topic']}-{each['partition']}: {each['reason']}" for each in plan["moves"]],
-        f"balancer apply {plan['id']} --yes",
-        lambda access: _done(access, "/v1/balancer/approve", {"plan": plan["id"]}),
+        f"Make the {len(plan.moves)} moves of the plan that waits?",
+        [f"{move.place}: {move.reason}" for move in plan.moves],
+        f"balancer apply {plan.id} --yes",
+        lambda access: _done(access, "/v1/balancer/approve", PlanApproval(plan.id)),
         "the moves are made",
     )
 
 
 async def _undo(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if there is nothing to take back."""
-    history = await access.get(f"/v1/balancer/history?limit={_HISTORY}")
-    undone = {each["undoes"] for each in history}
-    made = [each for each in history if each["undoes"] is None and each["id"] not in undone]
+    history = await access.get(f"/v1/balancer/history?limit={_HISTORY}", answer=list[MoveRow])
+    undone = {move.undoes for move in history}
+    made = [move for move in history if move.undoes is None and move.id not in undone]
     if not made:
         raise ClusterRefusedError("the balancer has no moves to revert", CONFLICT)
     last = made[-1]
     return Plan(
         "Revert the moves of the last plan?",
         [
-            f"The last of them: {last['topic']}-{last['partition']} from broker {last['from']} to {last['to']}.",
+            f"The last of them: {last.place} from broker {last.source} to {last.target}.",
             "The balancer does not repeat them within the hour.",
         ],
         "balancer undo --yes",
@@ -91,20 +92,20 @@ async def _undo(access: ClusterAccess, row: Row, _: str) -> Plan:
 
 
 async def _pause(access: ClusterAccess, row: Row, _: str) -> Plan:
-    paused = (await access.get("/v1/balancer"))["paused"]
+    paused = (await access.get("/v1/balancer", answer=BalancerState)).paused
     verb = "resume" if paused else "pause"
     return Plan(
         "Resume the balancer?" if paused else "Pause the balancer?",
         ["Copies in progress are finished."],
         f"balancer {verb}",
-        lambda access: access.post(f"/v1/balancer/{verb}"),
+        lambda access: access.post(f"/v1/balancer/{verb}", answer=BalancerState),
         "the balancer is running again" if paused else "the balancer is paused",
     )
 
 
-async def _done(access: ClusterAccess, path: str, body: Any = None) -> None:
+async def _done(access: ClusterAccess, path: str, body: PlanApproval | None = None) -> None:
     """Raises `ClusterRefusedError` if the balancer cancelled some moves."""
-    refused = (await access.post(path, body))["refused"]
+    refused = (await access.post(path, body, answer=MadeMoves)).refused
     if refused:
         raise ClusterRefusedError(f"the remaining moves were cancelled: {refused}", CONFLICT)
 
@@ -134,22 +135,22 @@ class ForecastView(View):
     )
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await access.get(f"{FORECAST}?limit={_MOST}")
-        errors = ", ".join(f"{name} {part:.0%}" for name, part in found["errors"].items())
+        forecast = await access.get(f"{FORECAST}?limit={_MOST}", answer=ClusterForecast)
+        errors = ", ".join(f"{name} {part:.0%}" for name, part in forecast.errors.items())
         notes = (
-            Note("foreseen by", f"{found['foreseen_by'] or 'nothing yet'}; at most: nine times in ten"),
+            Note("foreseen by", f"{forecast.foreseen_by or 'nothing yet'}; at most: nine times in ten"),
             Note("off by, of late", errors or "not known yet"),
         )
-        return ViewContent(tuple(_forecast_row(each, found["minutes"]) for each in found["partitions"]), notes)
+        return ViewContent(tuple(_forecast_row(row, forecast.minutes) for row in forecast.partitions), notes)
 
     def open(self, row: Row) -> View:
         return PartitionsView(row.key.rpartition("-")[0])
 
 
-def _forecast_row(each: dict[str, Any], minutes: list[int]) -> Row:
-    name = f"{each['topic']}-{each['partition']}"
-    expected = dict(zip(minutes, each["median"], strict=True))
+def _forecast_row(load: ForeseenPartition, minutes: list[int]) -> Row:
+    name = f"{load.topic}-{load.partition}"
+    expected = dict(zip(minutes, load.median, strict=True))
     ahead = [expected.get(when) for when in _MINUTES]
-    cpu = None if each["cpu"] is None else f"{each['cpu']:.1%}"
-    course = spark([each["now"], *each["median"]], 1 + len(minutes))
-    return Row(name, (name, cpu, each["lag"], each["now"], *ahead, max(each["upper"], default=None), course))
+    cpu = None if load.cpu is None else f"{load.cpu:.1%}"
+    course = spark([load.now, *load.median], 1 + len(minutes))
+    return Row(name, (name, cpu, load.lag, load.now, *ahead, max(load.upper, default=None), course))

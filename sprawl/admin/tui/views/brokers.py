@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.loads import LoadView
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.admin.tui.views.topics import ConfigsView
+from sprawl.contract.brokers import BrokerRow
 from sprawl.operations.brokers import check_drain, drain, resume, unregister
 from sprawl.operations.drain_obstacles import is_drained
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
@@ -42,14 +43,14 @@ class BrokersView(View):
         )
 
 
-def _row(each: dict[str, Any]) -> Row:
-    place = str(each["id"]), each["host"], str(each["port"]), each["rack"]
-    duties = "yes" if each["controller"] else "", each["leaders"], each["replicas"]
-    return Row(place[0], (*place, each["state"], *duties), _tone(each))
+def _row(broker: BrokerRow) -> Row:
+    place = str(broker.id), broker.host, str(broker.port), broker.rack
+    duties = "yes" if broker.controller else "", broker.leaders, broker.replicas
+    return Row(place[0], (*place, broker.state, *duties), _tone(broker))
 
 
-def _tone(broker: dict[str, Any]) -> Tone:
-    return Tone.PLAIN if broker["state"] == "active" else Tone.BAD
+def _tone(broker: BrokerRow) -> Tone:
+    return Tone.PLAIN if broker.is_active else Tone.BAD
 
 
 async def _drain(access: ClusterAccess, row: Row, _: str) -> Plan:
@@ -109,17 +110,17 @@ class RingView(View):
     async def look(self, access: ClusterAccess) -> ViewContent:
         listed = await list_brokers(access.session, await access.layout())
         machines = await known_machines(access.session, listed)
-        brokers = sorted(listed, key=lambda one: (one["rack"] or "", machines.get(one["id"], ""), one["id"]))
-        active = [each for each in brokers if each["state"] == "active"]
-        most_led = max((each["leaders"] for each in brokers), default=0)
-        most_kept = max((each["replicas"] for each in brokers), default=0)
+        brokers = sorted(listed, key=lambda row: (row.rack or "", machines.get(row.id, ""), row.id))
+        active = [broker for broker in brokers if broker.is_active]
+        most_led = max((broker.leaders for broker in brokers), default=0)
+        most_kept = max((broker.replicas for broker in brokers), default=0)
         rows = []
-        for each in brokers:
-            leaders = each["leaders"], bar(each["leaders"], most_led)
-            replicas = each["replicas"], bar(each["replicas"], most_kept)
-            number = str(each["id"])
-            rows.append(Row(number, (each["rack"], machines.get(each["id"]), number, *leaders, *replicas), _tone(each)))
-        led, kept = sum(each["leaders"] for each in brokers), sum(each["replicas"] for each in brokers)
+        for broker in brokers:
+            leaders = broker.leaders, bar(broker.leaders, most_led)
+            replicas = broker.replicas, bar(broker.replicas, most_kept)
+            number = str(broker.id)
+            rows.append(Row(number, (broker.rack, machines.get(broker.id), number, *leaders, *replicas), _tone(broker)))
+        led, kept = sum(broker.leaders for broker in brokers), sum(broker.replicas for broker in brokers)
         count = max(1, len(active))
         fair = f"{led / count:,.0f} leaders and {kept / count:,.0f} replicas for each of {count} active brokers"
         return ViewContent(tuple(rows), (Note("fair share", fair),))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
-from typing import Any, Final
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Final
 from urllib.parse import quote
 
 from sprawl.admin.session import Session
@@ -17,6 +17,8 @@ from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
 from sprawl.admin.tui.views.messages import place_of
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.contract.deliveries import DeliveryCount, PartitionDeliveries
+from sprawl.contract.groups import LagRow, Rebalance, RebalanceOutcome
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
@@ -32,7 +34,7 @@ from sprawl.operations.groups import (
     list_share_groups,
     refuse_if_busy,
 )
-from sprawl.operations.seeking import Aim, plan_seek, seek
+from sprawl.operations.seeking import Aim, plan_seek, seek, targets
 
 _VERDICTS_SHOWN: Final = 2
 _TYPE: Final = 2
@@ -68,7 +70,9 @@ class ShareGroupsView(ListedView):
     command = "share list"
     empty = "there are no share groups"
     columns = header("NAME", "STATE", "COORDINATOR")
-    rows = staticmethod(list_share_groups)
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [(group.name, group.state, group.coordinator) for group in await list_share_groups(session)]
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(str(row.cells[0]), share=True)
@@ -84,6 +88,7 @@ class GroupOffsetsView(View):
     def __init__(self, group: str, *, share: bool | None = None) -> None:
         """`share`: its members share partitions. None: the cluster is asked."""
         self._group = group
+        self._path = f"/v1/groups/{quote(group, safe='')}"
         self._share = share
         self._letters = ""
         """The topic that its dead letters go to."""
@@ -91,46 +96,55 @@ class GroupOffsetsView(View):
         self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await group_progress(access.session, self._group, share=bool(self._share), judged=True)
-        self._share = found.group.type == SHARE
+        progress = await group_progress(access.session, self._group, share=bool(self._share), judged=True)
+        self._share = progress.group.type == SHARE
         self.command = f"{_noun(self._share)} describe {shlex.quote(self._group)}"
-        lags, deliveries, more = await asyncio.gather(
-            self._ask(access, "lag", found.coordinator),
-            self._ask(access, "deliveries", None) if self._share else _nothing(),
+        (lags, problem), deliveries, more = await asyncio.gather(
+            self._lags(access, progress.coordinator),
+            self._deliveries(access),
             self._shared_notes(access) if self._share else self._rebalances(access),
         )
-        seconds = {_id(each): each["lag_seconds"] for each in lags if isinstance(each, dict)}
-        delivered = {_id(each): each for each in deliveries if isinstance(each, dict)}
-        unknown = "; ".join(f"; not in seconds: {each}" for each in lags if isinstance(each, str))
-        known = [each for each in seconds.values() if each is not None]
-        records = sum(position.lag or 0 for position in found.positions.values())
-        silent = sum(position.lag is None for position in found.positions.values())
+        seconds = {f"{row.topic}-{row.partition}": row.lag_seconds for row in lags}
+        delivered = {f"{row.topic}-{row.partition}": row for row in deliveries}
+        unknown = f"; not in seconds: {problem}" if problem else ""
+        known = [age for age in seconds.values() if age is not None]
+        records = sum(position.lag or 0 for position in progress.positions.values())
+        silent = sum(position.lag is None for position in progress.positions.values())
         missing = f", without {silent} partitions that did not answer" if silent else ""
         lag = f"{records:,} records{missing}" + (f", {lasted(max(known) * 1000)}" if known else unknown)
         notes = [
-            Note("state", f"{found.group.state}, {len(found.group.members)} members, coordinator {found.coordinator}"),
+            Note(
+                "state",
+                f"{progress.group.state}, {len(progress.group.members)} members, coordinator {progress.coordinator}",
+            ),
             Note("lag", lag),
-            *_verdict_notes(found.verdicts),
+            *_verdict_notes(progress.verdicts),
             *([_delivery_note(list(delivered.values()))] if delivered else []),
         ]
-        return ViewContent(tuple(_rows(found, seconds, delivered)), (*notes, *more))
+        return ViewContent(tuple(_rows(progress, seconds, delivered)), (*notes, *more))
 
-    async def _ask(self, access: ClusterAccess, what: str, broker: int | None) -> list[dict[str, Any] | str]:
-        """Returns what only Sprawl's HTTP API tells, by partition, or the reason why it does not."""
+    async def _lags(self, access: ClusterAccess, coordinator: int) -> tuple[list[LagRow], str]:
+        """Returns the lags that Sprawl's HTTP API tells, or the reason why it does not."""
         try:
-            answer = await access.get(f"/v1/groups/{quote(self._group, safe='')}/{what}", broker=broker)
+            return await access.get(f"{self._path}/lag", answer=list[LagRow], broker=coordinator), ""
         except ClusterRefusedError as problem:
-            return [str(problem)]
-        return list(answer)
+            return [], str(problem)
+
+    async def _deliveries(self, access: ClusterAccess) -> list[PartitionDeliveries]:
+        """Returns the deliveries of a share group. Without Sprawl's HTTP API, the lag shows why there are none."""
+        try:
+            return await access.get(f"{self._path}/deliveries", answer=list[PartitionDeliveries]) if self._share else []
+        except ClusterRefusedError:
+            return []
 
     async def _rebalances(self, access: ClusterAccess) -> tuple[Note, ...]:
         """Returns no notes if the cluster has no history. The lag shows the reason then."""
         try:
-            found = await rebalances_of(access, self._group)
+            rebalances = await rebalances_of(access, self._group)
         except ClusterRefusedError:
             return ()
-        under_way = bool(found) and found[-1]["outcome"] == "under way"
-        told = summary(found, access.session.now_ms())
+        under_way = bool(rebalances) and rebalances[-1].outcome is RebalanceOutcome.UNDER_WAY
+        told = summary(rebalances, access.session.now_ms())
         return (Note("rebalances", told, Tone.BAD if under_way else Tone.PLAIN),)
 
     async def _shared_notes(self, access: ClusterAccess) -> tuple[Note, ...]:
@@ -179,47 +193,39 @@ def _noun(share: bool | None) -> str:
 
 
 def _rows(
-    found: GroupProgress, seconds: Mapping[str, float | None], delivered: Mapping[str, Mapping[str, Any]]
+    progress: GroupProgress, seconds: Mapping[str, float | None], delivered: Mapping[str, PartitionDeliveries]
 ) -> Iterator[Row]:
     """Returns a row for each partition. `seconds` and `delivered` are by the row's key, and may lack any."""
     readers: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
-    for member in found.group.members:
+    for member in progress.group.members:
         for topic, indexes in member.assigned.items():
             for index in indexes:
                 readers[topic, index].append(f"{member.client}@{member.host.lstrip('/')}")
-    for (topic, index), position in found.positions.items():
+    for (topic, index), position in progress.positions.items():
         key = f"{topic}-{index}"
         counts, lock = None, None
         if key in delivered:
-            counts = counts_text(delivered[key]["deliveries"]) or None
-            lock = age_text(delivered[key]["oldest_lock_seconds"])
+            counts = counts_text(delivered[key].deliveries) or None
+            lock = age_text(delivered[key].oldest_lock_seconds)
         offsets = (position.offset, position.end, position.lag)
         yield Row(key, (topic, str(index), *offsets, seconds.get(key), counts, lock, _readers(readers[topic, index])))
 
 
-def _delivery_note(delivered: Sequence[Mapping[str, Any]]) -> Note:
+def _delivery_note(delivered: Sequence[PartitionDeliveries]) -> Note:
     """Sums up the deliveries of all partitions."""
     records: Counter[int] = Counter()
-    for each in delivered:
-        for one in each["deliveries"]:
-            records[one["count"]] += one["records"]
-    counts = counts_text([{"count": count, "records": records[count]} for count in sorted(records)])
-    locks = [each["oldest_lock_seconds"] for each in delivered if each["oldest_lock_seconds"] is not None]
-    locked = sum(each["locked"] for each in delivered)
+    for row in delivered:
+        for delivery in row.deliveries:
+            records[delivery.count] += delivery.records
+    counts = counts_text([DeliveryCount(count, records[count]) for count in sorted(records)])
+    locks = [row.oldest_lock_seconds for row in delivered if row.oldest_lock_seconds is not None]
+    locked = sum(row.locked for row in delivered)
     oldest = f", the oldest for {age_text(max(locks))}" if locks else ""
     return Note("deliveries", f"{locked:,} records are with members{oldest}; unfinished: {counts or 'none'}")
 
 
 def _readers(names: Sequence[str]) -> str | None:
     return f"{len(names)} members" if len(names) > 1 else next(iter(names), None)
-
-
-def _id(each: Mapping[str, Any]) -> str:
-    return f"{each['topic']}-{each['partition']}"
-
-
-async def _nothing() -> list[dict[str, Any] | str]:
-    return []
 
 
 async def _letters_of(session: Session, group: str) -> str:
@@ -258,14 +264,16 @@ class RebalancesView(View):
         return OneRowView(f"rebalance {row.key}", self.columns, row, self.command)
 
 
-async def rebalances_of(access: ClusterAccess, group: str) -> Any:
-    return await access.get(REBALANCES.format(group=quote(group, safe="")))
+async def rebalances_of(access: ClusterAccess, group: str) -> list[Rebalance]:
+    return await access.get(REBALANCES.format(group=quote(group, safe="")), answer=list[Rebalance])
 
 
-def _row(each: dict[str, Any]) -> Row:
-    took = None if each["took_ms"] is None else lasted(each["took_ms"])
-    known = (str(each["id"]), local(each["began"]), took, each["outcome"], each["members"])
-    return Row(str(each["id"]), (*known, change(each), each["reason"] or "-"), _TONES[each["outcome"]])
+def _row(rebalance: Rebalance) -> Row:
+    took = None if rebalance.took_ms is None else lasted(rebalance.took_ms)
+    known = (str(rebalance.generation), local(rebalance.began_ms), took, rebalance.outcome, rebalance.members)
+    return Row(
+        str(rebalance.generation), (*known, change(rebalance), rebalance.reason or "-"), _TONES[rebalance.outcome]
+    )
 
 
 async def _seek(access: ClusterAccess, row: Row, answer: str) -> Plan:
@@ -285,10 +293,8 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
     await refuse_if_busy(access.session, group)
     topics = [] if only is None else [only]
     rows = await plan_seek(access.session, group, topics, Aim(place.timestamp, place.offset, place.by), share=share)
-    before = "start" if share else "committed"
     lines = [
-        f"{row['id']}: {text_of(row[before])} -> {text_of(row['target'])}, lag {text_of(row['lag'])}"
-        for row in rows[:_SHOWN]
+        f"{row.id}: {text_of(row.present)} -> {text_of(row.target)}, lag {text_of(row.lag)}" for row in rows[:_SHOWN]
     ]
     if len(rows) > _SHOWN:
         lines.append(f"and {len(rows) - _SHOWN} more")
@@ -297,7 +303,7 @@ async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bo
         f"Change the offsets of group {group}?",
         lines,
         f"{_noun(share)} seek {shlex.quote(group)} {place.option}{some} --yes",
-        lambda access: seek(access.session, group, rows, share=share),
+        lambda access: seek(access.session, group, targets(rows), share=share),
         f"group {group} has new offsets",
     )
 
@@ -306,13 +312,13 @@ async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:
     """Raises `ClusterRefusedError` if the group has members."""
     group, share = row.key, row.cells[_TYPE] == SHARE
     await refuse_if_busy(access.session, group)
-    found = await describe_group(access.session, group)
-    topics = sorted({each["topic"] for each in found["partitions"]})
+    partitions = (await describe_group(access.session, group)).partitions
+    topics = sorted({partition.topic for partition in partitions})
     more = f" and {len(topics) - _NAMED} more" if len(topics) > _NAMED else ""
     return Plan(
         f"Delete group {group}?",
         [
-            f"Its offsets in {', '.join(topics[:_NAMED])}{more} are deleted: {len(found['partitions'])} partitions."
+            f"Its offsets in {', '.join(topics[:_NAMED])}{more} are deleted: {len(partitions)} partitions."
             if topics
             else "It has read nothing."
         ],

@@ -55,7 +55,9 @@ class FeaturesView(ListedView):
     name = "features"
     command = "feature list"
     columns = header("NAME", "LEVEL>", "LOWEST>", "HIGHEST>")
-    rows = staticmethod(list_features)
+
+    async def cells(self, session: Session) -> Iterable[Sequence[object]]:
+        return [(row.name, row.level, row.lowest, row.highest) for row in await list_features(session)]
 
     def changes(self) -> Sequence[Change]:
         return (Change("U", "highest levels", _raise_levels, anywhere=True),)
@@ -68,7 +70,7 @@ async def _raise_levels(access: ClusterAccess, row: Row, _: str) -> Plan:
     return Plan(
         "Raise the levels of features?",
         [
-            *(f"{each['name']}: {each['level']} -> {each['target']}" for each in changes),
+            *(f"{change.name}: {change.level} -> {change.target}" for change in changes),
             "Older brokers can no longer join.",
         ],
         "feature alter --yes",

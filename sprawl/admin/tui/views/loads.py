@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, Final
+from typing import Final
 
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
+from sprawl.contract.loads import ClientLoadRow, LoadRow
 from sprawl.operations.loads import client_name, costliest_clients, is_overloaded, latency_caveat, list_loads
 
 LOAD: Final = "/v1/load"
@@ -32,9 +33,7 @@ class LoadView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         loads = await list_loads(access.session)
-        caveats = [
-            Note(f"broker {load['node']}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))
-        ]
+        caveats = [Note(f"broker {load.node}", text, Tone.WARNING) for load in loads if (text := latency_caveat(load))]
         return ViewContent(tuple(map(_node_row, loads)), (*_unknown(loads), *caveats))
 
     def open(self, row: Row) -> View:
@@ -55,39 +54,39 @@ class ClientLoadView(View):
         self._node = node
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        loads = [load for load in await list_loads(access.session) if self._node in (None, load["node"])]
+        loads = [load for load in await list_loads(access.session) if self._node in (None, load.node)]
         return ViewContent(tuple(map(_client_row, costliest_clients(loads))), _unknown(loads))
 
     def open(self, row: Row) -> View:
         return OneRowView("client", self.columns, row, self.command)
 
 
-def _unknown(loads: Sequence[dict[str, Any]]) -> tuple[Note, ...]:
-    return tuple(Note(f"broker {load['node']}", load["unknown"], Tone.WARNING) for load in loads if load["unknown"])
+def _unknown(loads: Sequence[LoadRow]) -> tuple[Note, ...]:
+    return tuple(Note(f"broker {load.node}", load.unknown, Tone.WARNING) for load in loads if load.unknown)
 
 
-def _node_row(load: dict[str, Any]) -> Row:
-    first = load["clients"][0] if load["clients"] else None
+def _node_row(load: LoadRow) -> Row:
+    first = load.clients[0] if load.clients else None
     cells = (
-        str(load["node"]),
-        _percent(load.get("full")),
-        _percent(load["busy"]),
-        _whole(load["batches_per_second"]),
-        _whole(load["records_per_second"]),
-        load.get("wait_ms"),
-        load["produce_p50_ms"],
-        load["produce_p99_ms"],
-        load["commit_p99_ms"],
+        str(load.node),
+        _percent(load.full),
+        _percent(load.busy),
+        _whole(load.batches_per_second),
+        _whole(load.records_per_second),
+        load.wait_ms,
+        load.produce_p50_ms,
+        load.produce_p99_ms,
+        load.commit_p99_ms,
         None if first is None else client_name(first),
-        None if first is None else round(first["batch_bytes"]),
+        None if first is None else round(first.batch_bytes),
     )
-    return Row(cells[0], cells, Tone.WARNING if load["unknown"] or is_overloaded(load) else Tone.PLAIN)
+    return Row(cells[0], cells, Tone.WARNING if load.unknown or is_overloaded(load) else Tone.PLAIN)
 
 
-def _client_row(client: dict[str, Any]) -> Row:
-    names = (str(client["node"]), client_name(client), client["principal"], client["host"])
-    sizes = (round(client["batch_bytes"]), client["batch_records"])
-    return Row(" ".join(names[:3]), (*names, round(client["cost"] * 100), round(client["batches_per_second"]), *sizes))
+def _client_row(client: ClientLoadRow) -> Row:
+    names = (str(client.node), client_name(client), client.principal, client.host)
+    sizes = (round(client.batch_bytes), client.batch_records)
+    return Row(" ".join(names[:3]), (*names, round(client.cost * 100), round(client.batches_per_second), *sizes))
 
 
 def _percent(part: float | None) -> int | None:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import Any, Final, NamedTuple, Self
+from typing import Final, NamedTuple, Self
 from urllib.parse import quote
 
 from sprawl.admin.times import lasted, local
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, Plan, Turn, View, ViewContent, selected
 from sprawl.admin.tui.views.messages import MessagesView
+from sprawl.contract.partitions import StoredReplica
 from sprawl.contract.topics import LocatedSegment, Tier
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.layout import Placed
@@ -110,18 +111,18 @@ class ReplicasView(View):
         self.command = f"partition describe {topic} {partition}"
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await describe_partition(access.session, self._topic, self._partition)
-        reach = f"{text_of(found['start'])} to {text_of(found['end'])}, leader epoch {found['epoch']}"
-        return ViewContent(tuple(map(_replica_row, found["replicas"])), (Note("offsets", reach),))
+        partition = await describe_partition(access.session, self._topic, self._partition)
+        reach = f"{text_of(partition.start)} to {text_of(partition.end)}, leader epoch {partition.epoch}"
+        return ViewContent(tuple(map(_replica_row, partition.replicas)), (Note("offsets", reach),))
 
     def open(self, row: Row) -> View:
         return SegmentsView(self._topic, self._partition)
 
 
-def _replica_row(each: dict[str, Any]) -> Row:
-    broker, role = str(each["broker"]), "leader" if each["leader"] else "follower"
-    in_sync, tone = ("yes", Tone.PLAIN) if each["in_sync"] else ("no", Tone.WARNING)
-    return Row(broker, (broker, role, in_sync, each["bytes"], each["lag"], each["directory"]), tone)
+def _replica_row(replica: StoredReplica) -> Row:
+    broker, role = str(replica.broker), "leader" if replica.leader else "follower"
+    in_sync, tone = ("yes", Tone.PLAIN) if replica.in_sync else ("no", Tone.WARNING)
+    return Row(broker, (broker, role, in_sync, replica.bytes, replica.lag, replica.directory), tone)
 
 
 def _part(row: Row | None) -> tuple[str, int]:
@@ -154,13 +155,13 @@ async def _move(access: ClusterAccess, row: Row, answer: str) -> Plan:
     if len(set(brokers)) < len(brokers):
         raise ValueError(f"{answer}: each broker keeps one replica of a partition")
     (plan,) = await plan_move(access.session, topic, partition, brokers)
-    if plan["replicas"] == plan["target"]:
+    if plan.replicas == plan.target:
         raise ValueError(f"{row.key} is there already")
     return Plan(
         f"Move {row.key}?",
         [
-            f"from {plan['replicas']} to {plan['target']}",
-            f"copied to {plan['adding'] or 'nobody'}, then dropped by {plan['removing'] or 'nobody'}",
+            f"from {plan.replicas} to {plan.target}",
+            f"copied to {plan.adding or 'nobody'}, then dropped by {plan.removing or 'nobody'}",
         ],
         f"partition move {topic} {partition} --to {','.join(map(str, brokers))} --yes",
         lambda access: move(access.session, topic, {partition: brokers}),

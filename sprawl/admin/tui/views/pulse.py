@@ -45,7 +45,7 @@ class PulseView(View):
         for part, rate in rates.hottest(_HOTTEST):
             name, share = f"{part[0]}-{part[1]}", f"{100 * rate / now:.0f} %"
             rows.append(Row(name, (name, str(led_by.get(part, "-")), rate, share, spark(rates.of(part), 30))))
-        notes = (_health(placed, cluster["controller"], len(cluster["brokers"])), alerts)
+        notes = (_health(placed, cluster.controller, len(cluster.brokers)), alerts)
         title = (
             f"records a second: {now:,.0f} now, {max(whole):,.0f} at most" if whole else "records a second: measuring"
         )
@@ -121,19 +121,19 @@ class QuorumView(View):
     columns = header("NODE>", "ROLE", "END>", "LAG>", "ADDRESS", "(DIRECTORY)")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        found = await describe_quorum(access.session)
+        quorum = await describe_quorum(access.session)
         rows = tuple(
             Row(
-                str(each["node"]),
-                (str(each["node"]), each["role"], each["end"], each["lag"], each["address"], each["directory"]),
-                Tone.GOOD if each["role"] == "leader" else Tone.PLAIN,
+                str(member.node),
+                (str(member.node), member.role, member.end, member.lag, member.address, member.directory),
+                Tone.GOOD if member.role == "leader" else Tone.PLAIN,
             )
-            for each in found["replicas"]
+            for member in quorum.replicas
         )
-        voters = sum(each["role"] != "observer" for each in found["replicas"])
+        voters = sum(member.role != "observer" for member in quorum.replicas)
         spare = (voters - 1) // 2
         notes = (
-            Note("epoch", f"{found['epoch']}, committed up to {found['committed']:,}"),
+            Note("epoch", f"{quorum.epoch}, committed up to {quorum.committed:,}"),
             Note("voters", f"{voters}: {spare or 'none'} may fail", Tone.PLAIN if spare else Tone.WARNING),
         )
         return ViewContent(rows, notes)

@@ -72,7 +72,7 @@ async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, mon
         raise ClientError("no answer")
 
     async with delaying(tmp_path, "compact") as api:
-        monkeypatch.setattr(api.world.built[0].shares.key_promises._cluster, "ask", silent)
+        monkeypatch.setattr(api.world.built[0].metadata.calls, "ask_node", silent)
         assert "It is not known" in await refusal_of_growth(api)
 
 

@@ -1,41 +1,49 @@
 """Tells the coordinators of groups about records that a group has not read, and about open transactions.
 
-Only nodes ask, and only about groups that are behind. The answers are `sprawl.groups.health.facts` as JSON.
+Only nodes ask, and only about groups that are behind.
 """
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-import msgspec
-
-from sprawl.groups.health.countdown import RetentionFacts, retention_facts
-from sprawl.groups.health.facts import KeySample, NextRecord, OpenTransaction, UnreadFacts
+from sprawl.contract.unread import (
+    UNREAD,
+    KeySample,
+    NextRecord,
+    OpenTransaction,
+    ProducersQuery,
+    RetentionFacts,
+    UnreadFacts,
+    UnreadQuery,
+    UnreadQuestion,
+)
+from sprawl.groups.health.countdown import retention_facts
 from sprawl.partitions.partition import Partition
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
+from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.storage.log_retention import wait_of
 from sprawl.transactions.coordinator import TransactionCoordinator
-from sprawl_protocol.errors import ApiError, ProtocolError
+from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import Record, headers
 
 if TYPE_CHECKING:
     from sprawl.tiers.catalog import Entry
 
-log: Final = logging.getLogger(__name__)
+log: Final = logging.getLogger("sprawl.handlers.unread_queries")  # the released name
 
-UNREAD: Final = "unread"
-OPEN_TRANSACTIONS: Final = "open-transactions"
 _READ_BYTES: Final = 16 * 1024
 _SAMPLE_RECORDS: Final = 500
 _SAMPLE_BYTES: Final = 256 * 1024
@@ -44,16 +52,6 @@ _SAMPLE_CONTENT_BYTES: Final = 8 * 1024 * 1024
 _FEWEST_SAMPLED: Final = 20
 _KEY_BYTES: Final = 100
 _QUESTIONS_PER_TURN: Final = 16
-
-
-@dataclass(frozen=True, slots=True)
-class UnreadQuestion:
-    topic: str
-    partition: int
-    offset: int
-    read_from: int | None = None
-    """Offset from which the leader looks for the next record; None: it reads nothing."""
-    wants_keys: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,26 +68,29 @@ class UnreadQueries:
         tiered: Callable[[UUID, int], Sequence[Entry]],
         transactions: TransactionCoordinator,
         runtime: Runtime,
+        authorizer: Authorizer,
     ) -> None:
         """`tiered` returns the segments of a partition in the cloud tier, in order."""
         self._find = find
         self._tiered = tiered
         self._transactions = transactions
         self._runtime = runtime
+        self._authorizer = authorizer
 
-    async def unread(self, arguments: Mapping[str, Any]) -> Any:
-        """Returns facts for each question; None for a partition that this node does not lead."""
-        questions = msgspec.convert(arguments["questions"], list[UnreadQuestion])
-        return [
-            msgspec.to_builtins(await self._facts(question))
-            async for question in in_turns(questions, _QUESTIONS_PER_TURN)
-        ]
+    async def unread(self, requester: Requester, query: UnreadQuery) -> list[UnreadFacts | None]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        try:
+            async with asyncio.timeout(UNREAD.seconds):  # this node's own questions have no other timeout
+                return [await self._facts(part) async for part in in_turns(query.questions, _QUESTIONS_PER_TURN)]
+        except TimeoutError:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the records could not be read in time") from None
 
-    async def open_transactions(self, arguments: Mapping[str, Any]) -> Any:
+    async def open_transactions(self, requester: Requester, query: ProducersQuery) -> list[OpenTransaction]:
         """Returns the unfinished transactions of some producers, as far as this node coordinates them."""
-        producers: Collection[int] = set(arguments["producers"])
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        producers = set(query.producers)
         now_ms, coordinator = self._runtime.clock.agreed_ms(), self._transactions
-        transactions = [
+        return [
             OpenTransaction(
                 metadata.producer_id,
                 name,
@@ -100,7 +101,6 @@ class UnreadQueries:
             async for name, metadata in in_turns(coordinator.unfinished())
             if metadata.producer_id in producers
         ]
-        return msgspec.to_builtins(transactions)
 
     async def _facts(self, question: UnreadQuestion) -> UnreadFacts | None:
         partition = self._find(question.topic, question.partition)

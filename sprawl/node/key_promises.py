@@ -14,24 +14,23 @@ from shlex import quote
 from typing import Final
 from uuid import UUID
 
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.client.topic_client import EARLIEST, LATEST, TopicClient, check
-from sprawl.config.delays import WAITING_COUNT
 from sprawl.config.share_groups import KEY_ORDER
-from sprawl.handlers.forwarder import envelope_of, result_of
+from sprawl.contract.deliveries import WAITING_COUNT
+from sprawl.contract.topics import OneTopic
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.quorum.delay_topics import delay_topics_of
 from sprawl.quorum.image import ConfigKind, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
 from sprawl.runtime.turns import InThread
-from sprawl.security.access import ANONYMOUS
 from sprawl.share.partition_state import PartitionState
 from sprawl.share.record_states import KeyOrderMode
 from sprawl.share.settings import OffsetReset, ResetPoint
 from sprawl.share.state_client import ShareStateClient
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import EnvelopeResponse
 
 _SECONDS: Final = 5.0
 _SAMPLE_RECORDS: Final = 100
@@ -40,8 +39,11 @@ _GroupStates = Mapping[tuple[UUID, int], PartitionState]
 
 
 class KeyPromises:
-    def __init__(self, dependencies: TopicDependencies, share_states: ShareStateClient, in_thread: InThread) -> None:
+    def __init__(
+        self, dependencies: TopicDependencies, calls: NodeCalls, share_states: ShareStateClient, in_thread: InThread
+    ) -> None:
         self._cluster = NodeLane(dependencies, "key promises", _SECONDS)
+        self._calls = calls
         self._share_states = share_states
         self._in_thread = in_thread
         self._clock = dependencies.clock
@@ -141,10 +143,10 @@ class KeyPromises:
 
     async def _waiting(self, delay_topic: TopicImage) -> int:
         """Returns the number of waiting records. Raises `ApiError`, `ClientError`."""
-        request = envelope_of(ANONYMOUS, "", WAITING_COUNT, {"topic": delay_topic.name})
+        query = OneTopic(delay_topic.name)
         leaders = sorted({partition.leader for partition in delay_topic.partitions if partition.leader >= 0})
-        answers = await asyncio.gather(*(self._cluster.ask(request, EnvelopeResponse, node) for node in leaders))
-        counts = {index: count for answer in answers for index, count in result_of(answer) if count is not None}
+        answers = await asyncio.gather(*(self._calls.ask_node(node, WAITING_COUNT, query) for node in leaders))
+        counts = {index: count for answer in answers for index, count in answer if count is not None}
         if len(counts) < len(delay_topic.partitions):
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"not all partitions of {delay_topic.name} are counted yet")
         return sum(counts.values())

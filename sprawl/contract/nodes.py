@@ -1,0 +1,45 @@
+"""Calls that nodes send for their own work, without a user."""
+
+from __future__ import annotations
+
+from typing import Final
+from uuid import UUID
+
+from msgspec import Struct
+
+from sprawl.contract.calls import CONTROLLER, NodeCall, NoQuery
+from sprawl.contract.topics import OneTopic
+
+HANDOVER_SECONDS: Final = 1.0
+"""Time for replicating all records of the old leader."""
+
+
+class HandedPartitions(Struct):
+    partitions: list[tuple[UUID, int]]
+
+
+class WantedNodeIds(Struct):
+    count: int
+
+
+class PaddedProbe(Struct):
+    padding: str
+
+
+class UnreachableBrokers(Struct):
+    broker: int
+    unreachable: list[int]
+
+
+HANDOVER: Final = NodeCall[HandedPartitions, None]("hand-over", seconds=HANDOVER_SECONDS, lane="hand-over")
+"""Tells a leader to hand over its partitions."""
+RESERVE_NODE_IDS: Final = NodeCall[WantedNodeIds, int]("reserve-node-ids")
+"""Returns the first id for a joining machine."""
+PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, lane="probe")
+UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
+    "unreachable", answered_by=CONTROLLER, seconds=0.5, lane="unreachable"
+)
+RELAY: Final = NodeCall[NoQuery, None]("relay")
+"""Turns its connection into a relay."""
+COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")
+"""Asks the node that writes a topic's table for a commit."""
