@@ -14,6 +14,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
+from math import inf
 from typing import Final, TypeVar, cast
 
 from sprawl import __version__
@@ -72,18 +73,14 @@ class VersionRange:
 class _PendingRequest:
     """A request on its way."""
 
-    __slots__ = ("answer", "correlation_id", "response", "version")
+    __slots__ = ("answer", "correlation_id", "due", "response", "version")
 
-    def __init__(self, correlation_id: int, response: type[Response], version: int) -> None:
+    def __init__(self, correlation_id: int, response: type[Response], version: int, due: float) -> None:
+        self.due = due
         self.correlation_id = correlation_id
         self.response = response
         self.version = version
         self.answer: asyncio.Future[memoryview] = asyncio.get_running_loop().create_future()
-
-    def give_up(self) -> None:
-        """The time for the answer has passed."""
-        if not self.answer.done():
-            self.answer.set_exception(TimeoutError())
 
 
 class _InFlight:
@@ -295,20 +292,12 @@ class KafkaClient:
         else:
             self._in_flight.free -= 1
         try:
-            pending = _PendingRequest(self._correlation_id(), type(message).RESPONSE, version)
+            pending = _PendingRequest(self._correlation_id(), type(message).RESPONSE, version, due)
             protocol.ask(pending, self._framed(pending.correlation_id, message, version))
-            late = loop.call_at(due, pending.give_up)
-            try:
-                return await pending.answer
-            except TimeoutError:
-                self.abort()
-                name = type(message).__name__
-                raise TimedOutError(f"{self._peer}: no answer to {name} within {seconds:g} s") from None
-            except asyncio.CancelledError:
-                protocol.expect(pending, due)
-                raise
-            finally:
-                late.cancel()
+            return await pending.answer
+        except TimeoutError:
+            name = type(message).__name__
+            raise TimedOutError(f"{self._peer}: no answer to {name} within {seconds:g} s") from None
         finally:
             self._in_flight.end()
 
@@ -377,6 +366,9 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._may_write = asyncio.Event()
         self._may_write.set()
         self.closed = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._timer_due = inf
+        """No request is due earlier. One timer serves all, because a follower asks for each batch."""
         self.answered = False
         self.receive: Callable[[memoryview], None] | None = None
 
@@ -429,6 +421,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
+        self._set_timer(inf)
         self._fail(f"the connection was lost: {exc}" if exc else "the broker closed the connection")
         self._may_write.set()
         self.closed.set()
@@ -448,17 +441,26 @@ class _ClientProtocol(asyncio.BufferedProtocol):
 
     def ask(self, pending: _PendingRequest, buffers: list[Buffer]) -> None:
         self._pending.append(pending)
+        if pending.due < self._timer_due:
+            self._set_timer(pending.due)
         self.write(buffers)
 
-    def expect(self, pending: _PendingRequest, due: float) -> None:
-        """Keeps the place of a response whose caller stopped waiting. If it never comes, later ones will not come
-        either."""
+    def _set_timer(self, due: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer_due = due
+        self._timer = None if due == inf else asyncio.get_running_loop().call_at(due, self._end_if_late)
 
-        def look() -> None:
-            if pending in self._pending:
-                self.abort()
-
-        asyncio.get_running_loop().call_at(due, look)
+    def _end_if_late(self) -> None:
+        """Ends the connection if an answer is late, because no later answer can pass it. Its caller may have gone."""
+        late = [pending for pending in self._pending if pending.due <= self._timer_due]
+        for pending in late:
+            if not pending.answer.done():
+                pending.answer.set_exception(TimeoutError())
+        if late:
+            self.abort()
+        else:
+            self._set_timer(min([pending.due for pending in self._pending], default=inf))
 
     def close(self) -> None:
         if self._transport is not None:

@@ -190,6 +190,23 @@ async def test_a_late_answer_costs_the_connection() -> None:
         assert refused.value.not_done
 
 
+async def test_a_short_timeout_counts_behind_a_long_one() -> None:
+    broker = Broker()
+    asked = asyncio.Event()
+
+    async def never(header: FrameHeader, writer: asyncio.StreamWriter) -> None:
+        asked.set()
+
+    broker.answer = never
+    async with connected(broker) as client:
+        patient = asyncio.create_task(client.request(HeartbeatRequest(), timeout=3600))
+        await asked.wait()
+        with pytest.raises(TimedOutError):
+            await client.request(HeartbeatRequest(), timeout=0.05)
+        with pytest.raises(ConnectionLostError):
+            await patient
+
+
 async def test_connection_closes_if_cancelled_request_is_never_answered() -> None:
     """Otherwise a caller that always gives up in time would use a dead connection for ever."""
     broker = Broker()
