@@ -18,6 +18,7 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
+from math import inf
 from typing import Final
 
 from sprawl.config.topics import Durability
@@ -49,7 +50,11 @@ SYNCS_AT_STOP: Final = 64
 _LAP_SECONDS: Final = 30.0
 """Age at which the next lap begins, so that the files of a quiet node stay small."""
 _WRITE_SECONDS: Final = 1.0
-"""Longest time for which a segment lacks batches that the write-ahead log has."""
+"""Time between two writes of the batches that only the write-ahead log has."""
+_LOGS_OF_A_WRITE: Final = 128
+"""More logs take turns. With 1,000 partitions, a write to each of them in each second took a tenth of a core."""
+_ROOM_SECONDS: Final = 0.05
+"""Time for which free space counts once it was found. Asking for each frame took 3% of a lone record's time."""
 _LOGS_AT_ONCE: Final = 16
 """Segments that are written in one turn of the event loop: about a millisecond."""
 _WIPE_BYTES: Final = 1024 * 1024
@@ -99,6 +104,7 @@ class WriteAheadLog:
         self._lap_is_due = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
+        self._has_room_until = -inf
         self._due_for_sync: list[LogFlusher] = []
         """Logs of the durability `fsync` with batches for the next frame."""
         self._due_for_write: list[LogFlusher] = []
@@ -131,10 +137,15 @@ class WriteAheadLog:
         lap = self._lap
         if lap is None or lap.has_ended or self._failed or 2 * lap.size >= 3 * self._lap_bytes:
             return False
-        try:
-            return self._files.free_bytes(self._directory) > 4 * self._lap_bytes
-        except OSError:
-            return False  # the logs report what their own writes find
+        now = self._runtime.clock.monotonic()
+        if now >= self._has_room_until:
+            try:
+                if self._files.free_bytes(self._directory) <= 4 * self._lap_bytes:
+                    return False
+            except OSError:
+                return False  # the logs report what their own writes find
+            self._has_room_until = now + _ROOM_SECONDS
+        return True
 
     def add(self, flusher: LogFlusher) -> None:
         """Asks a log for its new batches at the end of this turn, or once the running sync has ended."""
@@ -245,8 +256,7 @@ class WriteAheadLog:
                 if self._lap is None:
                     await self._make_files()
                 else:
-                    async for flusher in in_turns(list(self._lap.logs), _LOGS_AT_ONCE):
-                        flusher.write_logged()
+                    await _write_segments(self._lap)
                     if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
                         await self._next_lap()
                         lap_began = clock.monotonic()
@@ -380,6 +390,14 @@ class WriteAheadLog:
         if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
             files.remove(guard)
             files.sync_dir(self._directory)
+
+
+async def _write_segments(lap: _Lap) -> None:
+    """Writes the logged batches of the logs that have waited longest. The end of the lap writes those of all logs."""
+    waiting = [flusher for flusher in lap.logs if flusher.log.tail.logged_bytes]
+    async for flusher in in_turns(waiting[:_LOGS_OF_A_WRITE], _LOGS_AT_ONCE):
+        lap.logs[flusher] = lap.logs.pop(flusher)  # to the end of the line
+        flusher.write_logged()
 
 
 async def _sync_segments(lap: _Lap, at_once: int) -> None:

@@ -127,6 +127,20 @@ def test_segment_has_logged_batches_within_a_second(machine):
     machine.run(story())
 
 
+def test_many_busy_logs_take_turns_to_write_their_segments(machine, monkeypatch):
+    monkeypatch.setattr("sprawl.storage.write_ahead._LOGS_OF_A_WRITE", 2)
+
+    async def story():
+        logs = await machine.start_warm(6)
+        for written_logs in (2, 4, 6):
+            for log in logs:
+                append(log)
+            await asyncio.sleep(1.0)
+            assert sum(log.written_offset > 1 for log in logs) == written_logs
+
+    machine.run(story())
+
+
 def test_logged_batch_of_a_quiet_partition_does_not_pin_the_memory_of_others(machine):
     async def story():
         quiet, busy = await machine.start_warm(2)

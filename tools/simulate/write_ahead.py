@@ -451,7 +451,7 @@ MUTANTS: Final = (
         "self._log.write_pending()",
         "pass",
     ),
-    Mutant("W8: batches are logged until the disk is full", f"{_AHEAD}.is_open", "> 4 * self._lap_bytes", ">= 0"),
+    Mutant("W8: batches are logged until the disk is full", f"{_AHEAD}.is_open", "<= 4 * self._lap_bytes", "< 0"),
 )
 
 
