@@ -124,7 +124,7 @@ def obstacle() -> str | None:
     return None
 
 
-def compiled_build(top: Path = _TOP, optimization: str = "1") -> Path:
+def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
     """Returns the build of the sources below `top` as they are now; a new one is made. Raises `CompilerError`."""
     cache = top / "build/compiled"
     try:
@@ -194,7 +194,7 @@ def _compile_c(extensions: list[Extension], out: Path) -> None:
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tools.compiled", description=__doc__)
-    parser.add_argument("-O", choices="012", default="1", help="optimization of the C code")
+    parser.add_argument("-O", choices="012", default="2", help="optimization of the C code")
     optimization = parser.parse_args().O
     if reason := obstacle():
         print(f"The data path is not compiled, because {reason}. Sprawl works, with more CPU time.", file=sys.stderr)
