@@ -140,7 +140,7 @@ class Traffic:
         def handle(context: RequestContext, request: Any) -> Any:
             counts.total = total = counts.total + 1
             is_sample = total % SAMPLED == 1 or total <= counts.timed_until
-            if look_at is not None and (is_sample or (context.connection or context).producer is None):
+            if look_at is not None and (is_sample or not _has_produced(context.connection or context)):
                 self._look_at_writer(context, request)
             try:
                 if is_sample:
@@ -199,6 +199,10 @@ class _Watched:
     def close(self) -> None:
         """Closes a coroutine that is never awaited, because its client has gone."""
         close_unstarted(self._work)
+
+
+def _has_produced(connection: RequestContext) -> bool:
+    return connection.producer is not None or connection.routed_batches is not None
 
 
 def _register(registry: Registry, traffic: Traffic) -> None:
