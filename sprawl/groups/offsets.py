@@ -12,6 +12,8 @@ from enum import IntEnum
 from typing import Final
 from uuid import UUID
 
+from msgspec import Struct
+
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.rebalance import GroupState
 
@@ -45,8 +47,7 @@ class CommittedOffset:
         return UNKNOWN_TOPIC_ID in (topic_id, self.topic_id) or topic_id == self.topic_id
 
 
-@dataclass(frozen=True, slots=True)
-class TopicNamePartition:
+class TopicNamePartition(Struct, frozen=True, gc=False):
     topic: str
     partition: int
 

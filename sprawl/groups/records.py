@@ -12,6 +12,8 @@ from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
+import msgspec
+
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.groups.requests import StoredGroup, StoredMember
@@ -90,8 +92,7 @@ class GroupMetadataValue(StoredRecord, versions="0-4", flexible="4+"):
     members: list[MemberMetadata] = field(array(MemberMetadata), default_factory=list)
 
 
-@dataclass(frozen=True, slots=True)
-class OffsetRecord:
+class OffsetRecord(msgspec.Struct, frozen=True):
     group_id: str
     topic: str
     partition: int

@@ -64,13 +64,13 @@ _TOPICS_AT_ONCE: Final = 16
 _TOO_LATE: Final = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, "not written within offsets.commit.timeout.ms")
 
 
-@dataclass(slots=True)
 class _Commit:
     """One partition of an OffsetCommit on its way from request to answer."""
 
-    answer: PartitionErrorCode
-    at: TopicNamePartition
-    committed: CommittedOffset
+    def __init__(self, answer: PartitionErrorCode, at: TopicNamePartition, committed: CommittedOffset) -> None:
+        self.answer = answer
+        self.at = at
+        self.committed = committed
 
 
 def _commit_of(
