@@ -133,7 +133,8 @@ class ApiService:
         is_open = (request.method, path) in self._open
         caller = Caller(ANONYMOUS if is_open else await self._identify(request), request.client_host)
         if path == DOCUMENT and request.method in ("GET", "HEAD"):
-            return await _page(200, document(operations, self._version))
+            encoded = await self._in_thread(lambda: EncodedAnswer.of(document(operations, self._version)))
+            return await _page(200, encoded)
         operation, names = self._find(request.method, path)
         in_path, query = _path_parameters(names), _query(operation, request.query if operation.query else "")
         arguments = _arguments(operation, names, "" if operation.query else request.query)

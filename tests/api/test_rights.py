@@ -64,3 +64,11 @@ async def test_incidents_need_no_right_to_read_events(tmp_path: Path) -> None:
         await api.allow("User:admin", "__sprawl_events", "read")  # and so nobody else may
         assert (await api.ask("GET", "/v1/events"))[0] == 403
         assert (await api.ask("GET", "/v1/incidents?checks=quick"))[0] == 200
+
+
+async def test_a_topic_has_its_settings_only_for_a_caller_who_may_read_them(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await api.ask("POST", "/v1/topics", {"name": "orders", "configs": {"retention.ms": "5000"}})
+        assert (await api.get("/v1/topics/orders"))["settings"] == {"retention.ms": "5000"}
+        await api.allow("User:ANONYMOUS", "orders", "describe")
+        assert (await api.get("/v1/topics/orders")).keys().isdisjoint({"settings", "retention_ms"})
