@@ -15,10 +15,9 @@ import socket
 import ssl
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from msgspec import ValidationError, convert, to_builtins
-from typing_extensions import TypeVar
 
 from sprawl.admin.target import Target
 from sprawl.config.listeners import is_loopback
@@ -29,8 +28,7 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 
-A = TypeVar("A", default=Any)
-UNTYPED: Any = Any
+A = TypeVar("A")
 _LISTENER: Final = "sprawl.http.listener"
 _NO_SUCH_PATH: Final = "no such path;"
 """Tells an unknown operation from an unknown topic or group, which has the same status."""
@@ -50,7 +48,7 @@ def request(
     path: str,
     body: object = None,
     *,
-    answer: type[A] = UNTYPED,
+    answer: type[A],
     timeout: float,
 ) -> A:
     """Waits for the answer of a node. Logs in with the user name and password of `where`.

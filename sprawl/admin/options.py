@@ -13,6 +13,7 @@ from os import environ
 from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar, get_type_hints
 
 import typer
+from msgspec import Struct
 from rich.console import Console
 from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
 Bootstrap = Annotated[
     str,
     typer.Option(
@@ -153,30 +155,26 @@ def listed(
     *,
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
-    wide: Sequence[str] = (),
 ) -> None:
     """Ask and show rows; with `every`, again after so many seconds, until interrupted."""
-    shown_again(where, work, lambda rows: show_rows(rows, output, columns=columns, narrow=narrow, wide=wide), every)
+    shown_again(where, work, lambda rows: show_rows(rows, output, columns=columns, narrow=narrow), every)
 
 
 def described(
     where: Target,
-    work: Callable[[Session], Awaitable[T]],
+    work: Callable[[Session], Awaitable[S]],
     output: Output | None,
-    rows: Callable[[T], Sequence[R]] | Sequence[R],
+    rows: Callable[[S], Sequence[R]],
     every: float | None = None,
     *,
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
-    wide: Sequence[str] = (),
 ) -> None:
     """Ask and show one thing that has rows; with `every` as `listed` does."""
     shown_again(
         where,
         work,
-        lambda thing: show(
-            thing, output, rows(thing) if callable(rows) else rows, columns=columns, narrow=narrow, wide=wide
-        ),
+        lambda thing: show(thing, output, rows(thing), columns=columns, narrow=narrow),
         every,
     )
 

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from os import devnull, environ
 from shutil import get_terminal_size
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 from msgspec import UNSET, Struct, structs, to_builtins
 from rich.console import Console
@@ -38,12 +38,7 @@ class Output(enum.StrEnum):
 
 
 def show_rows(
-    rows: Sequence[R],
-    output: Output | None,
-    *,
-    columns: Columns[R] = None,
-    narrow: Columns[R] = None,
-    wide: Sequence[str] = (),
+    rows: Sequence[R], output: Output | None, *, columns: Columns[R] = None, narrow: Columns[R] = None
 ) -> None:
     """Prints rows. Tables have the `columns`, or all fields. With `narrow`, only `-o wide` has all of these."""
     match chosen(output):
@@ -58,29 +53,25 @@ def show_rows(
         case Output.WIDE:
             print_table([_joined((columns or all_cells)(row)) for row in rows], wide=True)
         case _:
-            cells = [_joined((narrow or columns or all_cells)(row)) for row in rows]
-            print_table([{key: value for key, value in row.items() if key not in wide} for row in cells])
+            print_table([_joined((narrow or columns or all_cells)(row)) for row in rows])
 
 
 def show(
-    thing: Any,
+    thing: Struct,
     output: Output | None,
     rows: Sequence[R],
     *,
     facts: Cells | None = None,
     columns: Columns[R] = None,
     narrow: Columns[R] = None,
-    wide: Sequence[str] = (),
 ) -> None:
     """Prints a thing that has rows. A table gets the `facts` above it, or all other fields. CSV has the rows alone."""
     if chosen(output) in (Output.JSON, Output.YAML):
         show_one(thing, output)
         return
-    if isinstance(rows, str):
-        facts, rows = {name: value for name, value in thing.items() if name != rows}, thing[rows]
     if for_people(output):
         _print_facts(_other_fields(thing, rows) if facts is None else facts)
-    show_rows(rows, output, columns=columns, narrow=narrow, wide=wide)
+    show_rows(rows, output, columns=columns, narrow=narrow)
 
 
 def show_one(thing: R, output: Output | None, *, columns: Columns[R] = None) -> None:

@@ -17,7 +17,7 @@ from typing import Any, Final, TypeVar
 from urllib.parse import urlencode
 
 from sprawl.admin.errors import fail, fail_by
-from sprawl.admin.http_api import UNTYPED, A, OlderNodeError, address_at, request
+from sprawl.admin.http_api import A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.contract.alerts import Alert
@@ -269,7 +269,7 @@ class Session:
         path: str,
         body: Any = None,
         *,
-        answer: type[A] = UNTYPED,
+        answer: type[A],
         broker: int | None = None,
         timeout: float | None = None,
     ) -> A:
@@ -478,7 +478,7 @@ def ask(
     body: Any = None,
     least_seconds: float = _LEAST_HTTP_SECONDS,
     *,
-    answer: type[A] = UNTYPED,
+    answer: type[A],
 ) -> A:
     """Sends a request to the HTTP API. Ends the command if there is no answer, or an error."""
     seconds = max(where.timeout, least_seconds)

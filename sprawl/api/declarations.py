@@ -22,8 +22,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, TypeVar, get_a
 from msgspec import to_builtins
 
 from sprawl.api.json_types import JsonType, json_type
-from sprawl.api.shapes import INT32, Schema, boolean, integer, text
-from sprawl.contract.fields import Spec
+from sprawl.contract.fields import INT32, Spec
 from sprawl.security.access import Principal
 
 if TYPE_CHECKING:
@@ -49,11 +48,6 @@ SILENT_BROKERS: Final = "Silent-Brokers"
 @dataclass(frozen=True, slots=True)
 class ApiCall:
     caller: Caller
-    path: Mapping[str, Any]
-    """Values of the path parameters, by name."""
-    query: Mapping[str, Any]
-    """All declared parameters, given or default."""
-    body: Any = None
     headers: Mapping[str, str] = field(default_factory=dict)
     """Request headers, by lower-case name."""
     silent: set[int] = field(default_factory=set)
@@ -98,21 +92,13 @@ class RouteTypes:
         annotations = get_type_hints(do, include_extras=True)
         _, *parameters = signature(do).parameters.values()
         types = {parameter.name: json_type(annotations[parameter.name]) for parameter in parameters}
-        in_path = {name: types.pop(name) for name in re.findall(r"{(\w+)}", path) if name in types}
+        in_path = {name: types.pop(name) for name in re.findall(r"{(\w+)}", path)}
         body = types.pop("body", None)
         defaults = {parameter.name: parameter.default for parameter in parameters if parameter.name in types}
         answer = annotations["return"]
         if get_origin(answer) is EncodedAnswer:
             (answer,) = get_args(answer)
         return cls(in_path, types, defaults, body, None if answer is NoneType else json_type(answer))
-
-
-@dataclass(frozen=True, slots=True)
-class Parameter:
-    name: str
-    schema: Schema
-    text: str
-    default: Any = None
 
 
 @dataclass(frozen=True)
@@ -124,11 +110,7 @@ class HttpOperation:
     text: str
     do: Callable[..., Awaitable[object]]
     """Returns the answer, or an `EncodedAnswer`. Raises `Problem`, `ApiError`, `ClientError`."""
-    answer: Schema | None = None
-    """None for an operation without an answer (status 204)."""
     status: int = 200
-    query: tuple[Parameter, ...] = ()
-    body: Schema | None = None
     other_query: bool = False
     """True: unknown parameters are ignored, because another program builds the address."""
     any_content_type: bool = False
@@ -143,16 +125,11 @@ class HttpOperation:
         return RouteTypes.of(self.path, self.do)
 
 
-def path_parameter(name: str) -> Schema:
-    """Returns the schema of a parameter in paths: numbers for brokers and partitions, names for all others."""
-    return integer(minimum=0, maximum=INT32) if name in ("broker", "partition") else text()
-
-
 D = TypeVar("D", bound=Callable[..., Awaitable[Any]])
 _DECLARED: Final = "declared_operation"
 
 
-def route(method: str, path: str, answer: Schema | None = None, **more: Any) -> Callable[[D], D]:
+def route(method: str, path: str, **more: Any) -> Callable[[D], D]:
     """Declares that a method does an operation. `more` are further fields of `HttpOperation`. Its id is the name of the
     method, as `listAcls` for `list_acls`. The docstring is its text in the OpenAPI document."""
 
@@ -160,7 +137,7 @@ def route(method: str, path: str, answer: Schema | None = None, **more: Any) -> 
         text = " ".join((do.__doc__ or "").split())
         first, *others = do.__name__.split("_")
         id_ = "".join((first, *map(str.capitalize, others)))
-        setattr(do, _DECLARED, partial(HttpOperation, method, path, id_, text, answer=answer, **more))
+        setattr(do, _DECLARED, partial(HttpOperation, method, path, id_, text, **more))
         return do
 
     return declare
@@ -175,7 +152,3 @@ class HttpRoutes:
     def operations(self) -> list[HttpOperation]:
         declared = ((name, getattr(method, _DECLARED, None)) for name, method in vars(type(self)).items())
         return [make(getattr(self, name)) for name, make in declared if make is not None]
-
-
-ONLY_PLAN: Final = {"plan": boolean("True: only return what would change.")}
-"""Field of requests that can be tried without effect."""

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 from typing import Annotated, Any
 
-from sprawl.api.declarations import HttpOperation, path_parameter
+from sprawl.api.declarations import HttpOperation
 from sprawl.api.json_types import JsonType, json_type
 from sprawl.api.problems import CONTENT_TYPE
 from sprawl.contract.problems import ProblemDetails
@@ -68,24 +67,14 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         schema = {"$ref": "#/components/schemas/Problem"}
         declared["responses"][str(status)] = {"description": words, "content": {CONTENT_TYPE: {"schema": schema}}}
     parameters = [
-        {"name": name, "in": "path", "required": True, "schema": path_parameter(name)}
-        for name in re.findall(r"{(\w+)}", operation.path)
+        {"name": name, "in": "path", "required": True, "schema": _schema(kind)} for name, kind in types.path.items()
     ]
-    for parameter in operation.query:
-        with_default = (
-            parameter.schema if parameter.default is None else {**parameter.schema, "default": parameter.default}
-        )
-        parameters.append(
-            {"name": parameter.name, "in": "query", "description": parameter.text, "schema": with_default}
-        )
     parameters += [_parameter(name, kind, types.defaults[name]) for name, kind in types.query.items()]
     if types.body is not None:
         content = {"application/json": {"schema": _schema(types.body, in_request=True)}}
         declared["requestBody"] = {"required": True, "content": content}
     if parameters:
         declared["parameters"] = parameters
-    if operation.body is not None:
-        declared["requestBody"] = {"required": True, "content": {"application/json": {"schema": operation.body}}}
     return declared
 
 
@@ -94,7 +83,7 @@ def _done(operation: HttpOperation) -> dict[str, Any]:
         return {"description": "Done."}
     return {
         "description": "Done.",
-        "content": {"application/json": {"schema": operation.answer or _schema(operation.types.answer)}},
+        "content": {"application/json": {"schema": _schema(operation.types.answer)}},
     }
 
 

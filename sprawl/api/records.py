@@ -14,12 +14,11 @@ from typing import Annotated, Final
 
 from msgspec import to_builtins
 
-from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, Parameter, PathNumber, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, PathNumber, route
 from sprawl.api.decoded_records import shown_record
 from sprawl.api.problems import Problem, problem_of
-from sprawl.api.shapes import INT64, integer
 from sprawl.contract.deliveries import ChosenLetters, ReturnedLetter
-from sprawl.contract.fields import Spec, or_none
+from sprawl.contract.fields import INT64, Spec, or_none
 from sprawl.contract.records import (
     MOST_RECORDS,
     JsonBySchema,
@@ -57,7 +56,6 @@ QUOTA_SECONDS: Final = 1.0
 _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
-_LIMIT = Parameter("limit", integer(minimum=1, maximum=MOST_RECORDS), "Most records per response.", 100)
 _OFFSET: Final = Spec(pattern="^(earliest|latest|[0-9]{1,19})$")
 
 

@@ -8,26 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import partial
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
-from sprawl.api.declarations import (
-    SILENT_BROKERS,
-    ApiCall,
-    Caller,
-    EncodedAnswer,
-    HttpOperation,
-    json_text,
-    path_parameter,
-)
+from sprawl.api.declarations import SILENT_BROKERS, ApiCall, Caller, EncodedAnswer, HttpOperation, json_text
 from sprawl.api.document import document
 from sprawl.api.front import SAFE
 from sprawl.api.json_types import read_json, read_parameter
 from sprawl.api.problems import Problem, problem_of, problem_of_refusal
-from sprawl.api.shapes import Schema, validate
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.retries import patiently, refusal_of
 from sprawl.reporting.http import HttpPage, HttpRequest
@@ -136,13 +126,12 @@ class ApiService:
             encoded = await self._in_thread(lambda: EncodedAnswer.of(document(operations, self._version)))
             return await _page(200, encoded)
         operation, names = self._find(request.method, path)
-        in_path, query = _path_parameters(names), _query(operation, request.query if operation.query else "")
-        arguments = _arguments(operation, names, "" if operation.query else request.query)
+        arguments = _arguments(operation, names, request.query)
         read = partial(_body, operation, request)
         body = read() if len(request.body) <= _AT_ONCE_BYTES else await self._in_thread(read)
         if operation.types.body is not None:
             arguments["body"] = body
-        call = ApiCall(caller, in_path, query, body, request.headers, begin_long_poll=request.begin_long_poll)
+        call = ApiCall(caller, request.headers, begin_long_poll=request.begin_long_poll)
         if request.method in SAFE:  # a coordinator or leader may be about to answer
             answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
         else:
@@ -188,10 +177,6 @@ def _must_be_utf8(target: str) -> None:
         raise Problem(400, "the URL has letters that are not UTF-8: encode them as UTF-8, ü as %C3%BC") from None
 
 
-def _path_parameters(names: dict[str, str]) -> dict[str, Any]:
-    return {name: _value(path_parameter(name), _name(value), f"{name} in the path") for name, value in names.items()}
-
-
 def _arguments(operation: HttpOperation, in_path: Mapping[str, str], query: str) -> dict[str, object]:
     """Returns the parameters of the path and of the query, by name. Raises `Problem`."""
     types = operation.types
@@ -212,33 +197,8 @@ def _name(encoded: str) -> str:
     return _DOTS.get(name, name)
 
 
-def _query(operation: HttpOperation, query: str) -> dict[str, Any]:
-    known = {parameter.name: parameter for parameter in operation.query}
-    values = {name: parameter.default for name, parameter in known.items()}
-    for name, value in parse_qsl(query, keep_blank_values=True):
-        if name not in known:
-            if operation.other_query:
-                continue
-            raise Problem(400, f"unknown parameter {name!r}; available: {', '.join(known) or 'none'}")
-        values[name] = _value(known[name].schema, value, f"the parameter {name}")
-    return values
-
-
-def _value(schema: Schema, value: str, position: str) -> Any:
-    if schema["type"] == "integer":
-        if not re.fullmatch(r"-?[0-9]{1,19}", value):
-            raise Problem(400, f"{position} must be a whole number")
-        number = int(value)
-        validate(schema, number, position)
-        return number
-    if not re.search(schema.get("pattern", ""), value):
-        raise Problem(400, f"{position} must match {schema['pattern']}")
-    validate(schema, value, position)
-    return value
-
-
 def _body(operation: HttpOperation, request: HttpRequest) -> Any:
-    if operation.body is None and operation.types.body is None:
+    if operation.types.body is None:
         if request.body:
             raise Problem(400, "this operation takes no body")
         return None
@@ -252,10 +212,7 @@ def _body(operation: HttpOperation, request: HttpRequest) -> Any:
         body = json.loads(request.body, parse_float=exact_number, parse_int=_whole_number)
     except (ValueError, RecursionError) as problem:
         raise Problem(400, f"the body is invalid JSON: {problem}") from problem
-    if operation.types.body is not None:
-        return read_json(operation.types.body, body)
-    validate(operation.body or {}, body)
-    return body
+    return read_json(operation.types.body, body)
 
 
 def _whole_number(digits: str) -> int:

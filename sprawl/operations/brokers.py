@@ -11,10 +11,9 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from sprawl.contract.brokers import BrokerDescription, BrokerDirectory
-from sprawl.contract.deleted_topics import DELETED_TOPICS
 from sprawl.contract.partitions import ListedPartition
 from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
@@ -26,6 +25,7 @@ from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.operations.listings import WEIGHT, active_brokers, list_brokers, registered_brokers
 from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import row_of
+from sprawl.operations.topics import kept_topics
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
     DescribeClusterBroker,
@@ -112,10 +112,10 @@ async def last_copies(cluster: HttpQueries, leaving: Collection[int]) -> list[st
 
     Copies on brokers that are down or drained do not count. Raises `ClusterRefusedError`.
     """
-    topics = await cluster.http("GET", DELETED_TOPICS)
-    if any("copies" not in topic for topic in topics):
+    topics = await kept_topics(cluster)
+    if any(topic.copies is UNSET for topic in topics):
         raise ClusterRefusedError("the controller runs an earlier version, which does not tell where they are")
-    here = [(topic["name"], copies) for topic in topics for copies in topic["copies"] if set(copies) & set(leaving)]
+    here = [(topic.name, copies) for topic in topics for copies in topic.copies or () if set(copies) & set(leaving)]
     others = {broker for _, copies in here for broker in copies}.intersection(await active_brokers(cluster)) - set(
         leaving
     )

@@ -7,9 +7,7 @@ rights of the caller.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Any, Protocol, TypeVar
-
-import typing_extensions
+from typing import Protocol, TypeVar
 
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
@@ -18,7 +16,6 @@ from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
-A = typing_extensions.TypeVar("A", default=Any)
 
 
 class ClusterQueries(Protocol):
@@ -111,5 +108,5 @@ class ClusterQueries(Protocol):
 
 
 class HttpQueries(ClusterQueries, Protocol):
-    async def http(self, method: str, path: str, *, answer: type[A] = ...) -> A:
+    async def http(self, method: str, path: str, *, answer: type[T]) -> T:
         """Asks the HTTP API of any node."""

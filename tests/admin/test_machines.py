@@ -6,6 +6,7 @@ import json
 from collections.abc import Iterator
 from dataclasses import replace
 from typing import Any
+from uuid import UUID
 
 import pytest
 from typer.testing import CliRunner
@@ -14,6 +15,7 @@ from sprawl.admin import cli
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
 from sprawl.config.broker import BrokerConfig
+from sprawl.contract.deleted_topics import KeptTopic
 from sprawl.contract.diagnosis import (
     Finding,
     Level,
@@ -211,8 +213,11 @@ def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
 
 
 def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def deleted_topics(*_: Any) -> list[dict[str, Any]]:
-        return [{"name": "safe", "copies": [[1, 2], [3]]}, {"name": "last", "copies": [[2, 3], [1, 4]]}]
+    async def deleted_topics(*_: Any, answer: type) -> list[KeptTopic]:
+        return [
+            KeptTopic(name, UUID(int=1), 2, 0, left_ms=1, disk_bytes=1, tier_bytes=0, copies=copies, problem="")
+            for name, copies in (("safe", [[1, 2], [3]]), ("last", [[2, 3], [1, 4]]))
+        ]
 
     may_stop = ("cluster", "doctor", "--machine", "m2", "-o", "table")
     assert "machine m2: if it goes, nothing stops" in ask(cluster, *may_stop, "--wait")

@@ -48,8 +48,8 @@ class KnownNodes(Session):
 @pytest.mark.parametrize("refusal", [NO_PATH, NO_METHOD])
 async def test_an_upgraded_node_answers_or_the_older_one_is_named(refusal) -> None:
     with node(*refusal) as older, node(200, ["orders"]) as newer:
-        assert await KnownNodes(older, newer).http("GET", "/v1/deleted-topics") == ["orders"]
+        assert await KnownNodes(older, newer).http("GET", "/v1/deleted-topics", answer=list[str]) == ["orders"]
         with pytest.raises(OlderNodeError, match=f"{older} runs an older version"):
-            await KnownNodes(older).http("GET", "/v1/deleted-topics")
+            await KnownNodes(older).http("GET", "/v1/deleted-topics", answer=list[str])
         with pytest.raises(OlderNodeError):
-            await KnownNodes(older, newer).http("GET", "/v1/deleted-topics", broker=0)
+            await KnownNodes(older, newer).http("GET", "/v1/deleted-topics", answer=list[str], broker=0)

@@ -18,7 +18,7 @@ CLOSED = {**RESTRICTED, "allow_everyone_if_no_acl_found": "false", "super_users"
 async def rights(api: Asked, user: str, topic: str = "orders") -> dict[str, Any]:
     """Returns what the API tells this user."""
     (operation,) = (each for each in api.operations if each.path == "/v1/rights")
-    call = ApiCall(Caller(Principal("User", user), "127.0.0.1"), {}, {})
+    call = ApiCall(Caller(Principal("User", user), "127.0.0.1"))
     return to_builtins(await operation.do(call, topic=topic, group="billing"))
 
 

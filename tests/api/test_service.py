@@ -6,37 +6,40 @@ import asyncio
 import gzip
 import json
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Literal
 
 import pytest
+from msgspec import Struct, structs
 
-from sprawl.api.declarations import ApiCall, HttpOperation, Parameter
+from sprawl.api.declarations import ApiCall, HttpOperation
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
-from sprawl.api.shapes import array, integer, obj, text
 from sprawl.reporting.http import HttpRequest
 from sprawl.schemas.exact_json import write_json
 from sprawl.wire.client import ClientError, NotConnectedError, TimedOutError
 
 
-async def echo(call: ApiCall) -> Any:
-    return {
-        "path": dict(call.path),
-        "query": dict(call.query),
-        "json": write_json(call.body),
-        "bytes": len(call.body["name"].encode() if call.body else b""),
-    }
+class NewThing(Struct):
+    name: str
+    data: object = None
+
+
+async def describe(call: ApiCall, thing: str, kind: Literal["all", "own"] = "all") -> object:
+    return {"path": {"thing": thing}, "query": {"kind": kind}}
+
+
+async def create(call: ApiCall, body: NewThing) -> object:
+    return {"json": write_json(structs.asdict(body)), "bytes": len(body.name.encode())}
 
 
 async def asked(
     method: str, path: str, query: str = "", body: bytes = b"", *, local: bool = False, **headers: str
 ) -> tuple[int, dict[str, Any]]:
     service = ApiService("1")
-    kind = Parameter("kind", text(enum=["all", "own"]), "", "all")
     service.set_operations(
         [
-            HttpOperation("GET", "/v1/things/{thing}", "describe", "", echo, obj({}), query=(kind,)),
-            HttpOperation("POST", "/v1/things", "create", "", echo, obj({}), body=obj({"name": text()}, {"data": {}})),
+            HttpOperation("GET", "/v1/things/{thing}", "describe", "", describe),
+            HttpOperation("POST", "/v1/things", "create", "", create),
         ]
     )
     given = {"content-type": "application/json", **{name.replace("_", "-"): value for name, value in headers.items()}}
@@ -65,7 +68,7 @@ async def test_a_thread_reads_a_large_body() -> None:
         return work()
 
     service = ApiService("1", in_thread=run)
-    things = HttpOperation("POST", "/v1/things", "create", "", echo, obj({}), body=obj({"name": text()}))
+    things = HttpOperation("POST", "/v1/things", "create", "", create)
     service.set_operations([things])
     for size in (10, 20_000):
         body = json.dumps({"name": "x" * size}).encode()
@@ -99,7 +102,7 @@ async def test_other_tasks_run_while_a_long_list_is_encoded() -> None:
 
     turns = 0
     service = ApiService("1")
-    service.set_operations([HttpOperation("GET", "/v1/things", "list", "", all_things, array(integer()))])
+    service.set_operations([HttpOperation("GET", "/v1/things", "list", "", all_things)])
     async with asyncio.TaskGroup() as tasks:
         ticking = tasks.create_task(tick())
         page = await HttpFront(service, local=False).answer(HttpRequest("GET", "/v1/things"))

@@ -32,7 +32,7 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
     )
     cluster = SimpleNamespace(services=services, visible=SimpleNamespace(one=lambda caller, name: None))
     routes = TopicContentRoutes(cast(Any, cluster))
-    return to_builtins(await routes.get_topic_table(ApiCall(cast(Any, None), {}, {}), "orders"))
+    return to_builtins(await routes.get_topic_table(ApiCall(cast(Any, None)), "orders"))
 
 
 async def test_the_query_of_a_table_runs_in_duckdb(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
+from msgspec import Struct
 from textual.app import App
 from textual.binding import Binding, BindingType
 from textual.widgets import Input
@@ -36,6 +37,10 @@ from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.settings import RegistrySettings
 
 T = TypeVar("T")
+
+
+class _OpenApiDocument(Struct):
+    paths: dict[str, object]
 
 
 class AdminApp(App[None]):
@@ -223,7 +228,8 @@ class TuiConnection:
 
     async def _prepare(self, session: Session) -> None:
         with suppress(ClusterRefusedError):  # a screen that needs the HTTP API says what is wrong
-            self._paths = frozenset((await session.http("GET", "/v1/openapi.json"))["paths"])
+            document = await session.http("GET", "/v1/openapi.json", answer=_OpenApiDocument)
+            self._paths = frozenset(document.paths)
         await self._survey.prepare(session)
 
     async def _end(self) -> None:

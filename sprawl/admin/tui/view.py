@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, Final
 
-from sprawl.admin.http_api import UNTYPED, A
+from sprawl.admin.http_api import A
 from sprawl.admin.session import Session
 from sprawl.admin.tui.listing import Column, Row, Tone, header, text_of
 from sprawl.admin.tui.survey import Survey
@@ -44,10 +44,10 @@ class ClusterAccess:
     async def group_lags(self) -> list[GroupLagSummary]:
         return await self.survey.group_lags(self.session)
 
-    async def get(self, path: str, *, answer: type[A] = UNTYPED, broker: int | None = None) -> A:
+    async def get(self, path: str, *, answer: type[A], broker: int | None = None) -> A:
         return await self.session.http("GET", path, answer=answer, broker=broker)
 
-    async def post(self, path: str, body: object = None, *, answer: type[A] = UNTYPED) -> A:
+    async def post(self, path: str, body: object = None, *, answer: type[A]) -> A:
         return await self.session.http("POST", path, body, answer=answer)
 
 

@@ -5,7 +5,7 @@ Uses Kafka's protocol. A view is hidden if the broker does not serve its request
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from shlex import quote, split
 from typing import Any, Final, Self
@@ -30,11 +30,10 @@ class ListedView(View):
     """Rows of a `list` command, under its names."""
 
     every = 5.0
-    rows: Callable[[Session], Awaitable[Sequence[dict[str, Any]]]]
 
     async def cells(self, session: Session) -> Iterable[Sequence[object]]:
         """Returns the values of each row, in the order of the columns."""
-        return [[row[column.title.lower()] for column in self.columns] for row in await self.rows(session)]
+        raise NotImplementedError
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = [tuple(map(_cell, values)) for values in await self.cells(access.session)]
