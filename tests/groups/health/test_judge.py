@@ -168,7 +168,7 @@ def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_after
     assert soon.command == "sprawl-admin config alter topic orders --set sprawl.retention.wait.groups=billing"
     assert not app.losses
     assert app.run(2 * HOUR).kind is VerdictKind.LOST
-    assert [str(loss) for loss in app.losses] == ["offsets 600 to 3,599 of orders-0"]
+    assert [(loss.partition, loss.first, loss.last) for loss in app.losses] == [(0, 600, 3599)]
     assert app.run(DAY + HOUR).level is Level.OK, "the group is abandoned by now"
 
 
@@ -189,7 +189,7 @@ def test_a_jump_to_the_end_is_reported_once(client: str, is_own: bool) -> None:
     log.position, app.members[0].speed = log.end, 1000
     log.told = {"resets": (ReaderReset(client, 1200, 3000),)}
     verdict = app.run(MINUTE)
-    assert [str(loss) for loss in app.losses] == ["offsets 1,200 to 2,999 of orders-0"] * is_own
+    assert [(loss.partition, loss.first, loss.last) for loss in app.losses] == [(0, 1200, 2999)] * is_own
     assert verdict.kind is (VerdictKind.SKIPPED if is_own else VerdictKind.WELL)
     assert app.run(HOUR).kind is VerdictKind.WELL
 
