@@ -109,7 +109,7 @@ def _mirror(link: KnownLink, name: str, parts: Sequence[FollowedPartition], *, w
         partitions=len(parts),
         lag=_lag(parts) if current else None,
         lag_seconds=round(max(part.seconds for part in parts), 1) if known else None,
-        direct_per_second=round(sum(part.direct or 0 for part in parts), 2) if counted else None,
+        direct_per_second=round(sum(part.direct or 0.0 for part in parts), 2) if counted else None,
         stale=name in link.stale,
         stopped=stopped,
         problem=next(filter(None, problems), ""),
