@@ -28,7 +28,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse, FetchRequest, SupportedFeatureKey
 
-_ABOUT_ONE_BROKER: Final = frozenset(
+ABOUT_ONE_BROKER: Final = frozenset(
     {ApiKey.API_VERSIONS, ApiKey.DESCRIBE_LOG_DIRS, ApiKey.FETCH, ApiKey.LIST_GROUPS, ApiKey.LIST_TRANSACTIONS}
 )
 _API_VERSIONS_OF_ALL_RELEASES: Final = 4
@@ -68,7 +68,7 @@ class Tunnels:
         answer.supported_features.append(SupportedFeatureKey(name=f"{TUNNEL_FEATURE}{me}"))
         connection.sees_all_brokers = True
         if broker != me or (request.node_id == me and context.listener in self._any_node_listeners):
-            to_broker = dict.fromkeys(_ABOUT_ONE_BROKER, partial(self._ask, broker))
+            to_broker = dict.fromkeys(ABOUT_ONE_BROKER, partial(self._ask, broker))
             connection.tunnel = {**self._routes_with(True), **to_broker}
         return answer
 

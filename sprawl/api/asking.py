@@ -17,6 +17,7 @@ from uuid import UUID
 import msgspec
 
 from sprawl.alerts.brokers import unwatched_alert
+from sprawl.any_node.tunnels import ABOUT_ONE_BROKER
 from sprawl.api.declarations import CLIENT_ID, Caller
 from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.problems import Problem
@@ -150,6 +151,7 @@ class ClusterClient:
             raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {node} does not exist")
         key = ApiKey(type(request).API_KEY)
         context = self._context(caller, key)
+        context.passed_on = key in ABOUT_ONE_BROKER  # or this node would answer for all, with `sprawl.routing=any`
         if version is not None:
             context.api_version = min(version, context.api_version)
         waits = getattr(request, "max_wait_ms", getattr(request, "timeout_ms", 0)) / 1000
@@ -195,7 +197,9 @@ class ClusterClient:
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
         number = next(self._numbers)
-        return RequestContext(version, CLIENT_ID, caller.client_host, caller.principal, self._listener, number)
+        return RequestContext(
+            version, CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
+        )
 
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ for all. Each listener has its own routing.
 With `any`, clients see a single broker. Several clients (librdkafka up to 2.0, kafkajs) keep one broker per address,
 and would search for the others forever. The visible broker is the registered one with the least id, alive or not. Its
 id stays while leaders change, and the node that the client reaches answers for it. Operators still see every broker and
-the true leaders, in DescribeCluster and DescribeTopicPartitions.
+the true leaders, in DescribeCluster and DescribeTopicPartitions, through tunnels, and over HTTP.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class Endpoints:
     def routes(self, client: RequestContext) -> Routes:
         """Returns the brokers that the client needs in order to reach partitions and groups."""
         reachable = self.reachable(client)
-        sees_all = client.connection is not None and client.connection.sees_all_brokers
+        sees_all = (client.connection or client).sees_all_brokers
         if client.listener not in self._any_node_listeners or sees_all or not reachable:
             return Routes(reachable, reachable, None)
         representative = min(self._image().brokers)

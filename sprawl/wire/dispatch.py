@@ -96,7 +96,7 @@ class RequestContext:
     tunnel: Mapping[ApiKey, Handler] | None = None
     """Connections only: routes that replace the node's, and lead to another broker (`any_node/tunnels.py`)."""
     sees_all_brokers: bool = False
-    """Connections only: True if the client can open tunnels, so that no broker needs to represent the others."""
+    """True for the HTTP API and for connections of tools with tunnels: no broker needs to represent the others."""
 
     @property
     def is_from_a_node(self) -> bool:

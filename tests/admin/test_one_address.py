@@ -143,6 +143,7 @@ def test_a_dead_broker_is_silent_and_the_others_are_not(cluster: Cluster) -> Non
     assert not run(where, is_closed)
     cluster.node(3).kill()
     assert run(where, silent) == [3]
+    assert run(where, lambda session: session._is_gone(3))
 
 
 def test_no_tunnel_opens_before_the_login() -> None:

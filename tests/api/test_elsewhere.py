@@ -11,12 +11,14 @@ from pathlib import Path
 import pytest
 
 from sprawl import __version__
+from sprawl.admin.session import Session, Target
 from sprawl.api import asking
 from sprawl.api.front import HttpFront
 from sprawl.api.service import ApiService
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.node.node import BrokerNode
+from sprawl.operations.seeking import seek
 from sprawl.reporting.http import HttpRequest, StatusServer
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime.real import RealRuntime
@@ -32,8 +34,8 @@ CLUSTER_ID = "4L6g3nShT-eMCtK--X86sw"
 
 
 @asynccontextmanager
-async def two(directory: Path, routing: str = "direct") -> AsyncIterator[Asked]:
-    """The API of the first of two nodes."""
+async def two(directory: Path, routing: str = "direct", *, asked: int = 1) -> AsyncIterator[Asked]:
+    """Yields the API of one of two nodes."""
     for number in (1, 2):
         prepare(
             BrokerConfig.of({"log.dirs": str(directory / str(number) / "data"), "node.id": str(number)}),
@@ -42,11 +44,28 @@ async def two(directory: Path, routing: str = "direct") -> AsyncIterator[Asked]:
         )
     async with watched(directory / "1", node_id="1", sprawl_routing=routing) as first:
         seeds = f"127.0.0.1:{first.node.addresses[0][2]}"
-        async with watched(directory / "2", node_id="2", sprawl_seeds=seeds, sprawl_routing=routing):
+        async with watched(directory / "2", node_id="2", sprawl_seeds=seeds, sprawl_routing=routing) as second:
+            node = first if asked == 1 else second
             service = ApiService(__version__)
-            operations = list(operations_of(*first.built, first.runtime))
+            operations = list(operations_of(*node.built, node.runtime))
             service.set_operations(operations)
-            yield Asked(HttpFront(service, local=True), operations, first)
+            yield Asked(HttpFront(service, local=True), operations, node)
+
+
+async def test_the_second_node_asks_the_true_leaders(tmp_path: Path, routing: str) -> None:
+    """Behind one address, clients see node 1 as the leader of all partitions."""
+    async with asyncio.timeout(60), two(tmp_path, routing, asked=2) as api:
+        await api.world.create("orders", 8)
+        assert {row["leader"] for row in await api.get("/v1/topics/orders/partitions")} == {1, 2}
+        records = [{"value": "v", "partition": partition} for partition in range(8)]
+        assert (await api.ask("POST", "/v1/topics/orders/records", {"records": records}))[0] == 200
+        session = Session(api.world.client, Target((), 60.0), api.world.runtime)
+        await session.patiently(lambda: seek(session, "billing", {("orders", index): 0 for index in range(8)}))
+        await session.close()
+        assert [row["lag"] for row in await api.get("/v1/groups/billing/lag")] == [1] * 8
+        status, plan = await api.ask("POST", "/v1/groups/billing/seek", {"to": "latest"})
+        assert (status, [row["new_offset"] for row in plan]) == (200, [1] * 8)
+        assert [group["id"] for group in await api.get("/v1/groups")] == ["billing"]
 
 
 async def test_any_node_answers_for_the_others(tmp_path: Path, routing: str) -> None:
