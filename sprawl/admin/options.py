@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar, get_type_hints
 
 import typer
 from msgspec import Struct
-from rich.console import Console
-from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
 
 from sprawl.admin.client_settings import ClientSettings
 from sprawl.admin.errors import fail
@@ -212,6 +210,9 @@ def shown_again(
 @contextmanager
 def byte_progress(what: str, total: int | None = None, *, shown: bool = True) -> Iterator[Callable[..., None]]:
     """Shows progress in bytes on standard error, if that is a terminal. Yields rich's `Progress.update` for it."""
+    from rich.console import Console  # a heavy library, which most commands do not need
+    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
+
     columns = (TextColumn("{task.description}"), BarColumn(), DownloadColumn(), TransferSpeedColumn())
     console = Console(stderr=True)
     with Progress(*columns, TimeRemainingColumn(), console=console, disable=not (shown and console.is_terminal)) as bar:

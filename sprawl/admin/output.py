@@ -16,9 +16,6 @@ from shutil import get_terminal_size
 from typing import Final, TypeVar
 
 from msgspec import UNSET, Struct, structs, to_builtins
-from rich.console import Console
-from rich.table import Table
-from rich.text import Text
 
 R = TypeVar("R")
 Cells = Mapping[str, object]
@@ -225,6 +222,9 @@ def print_table(rows: Sequence[Cells], *, wide: bool = False) -> None:
         return
     if _print_plainly(rows):
         return
+    from rich.console import Console  # a heavy library, which most commands do not need
+    from rich.table import Table
+    from rich.text import Text
 
     console = Console()
     table = Table(box=None, pad_edge=False, header_style="bold")

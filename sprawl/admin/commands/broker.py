@@ -7,8 +7,6 @@ from dataclasses import dataclass
 from typing import Annotated
 
 import typer
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 from sprawl.admin import completion
 from sprawl.admin.errors import fail
@@ -218,6 +216,9 @@ async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
 
 
 def _watched(where: Target, chosen: _ChosenBrokers) -> None:
+    from rich.console import Console  # a heavy library, which most commands do not need
+    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+
     columns = (TextColumn("{task.description}", markup=False), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
     console = Console(stderr=True)
     with Progress(*columns, console=console, transient=True, disable=not console.is_terminal) as progress:
