@@ -15,6 +15,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from crc32c import crc32c
+from msgspec import structs
 
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.contract.restore import DrawnBack, RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
@@ -309,7 +310,7 @@ def restore_groups(
                     drawn.append(
                         DrawnBack(decoded.group_id, decoded.topic, decoded.partition, decoded.committed.offset, end)
                     )
-                record = replace(decoded, committed=_now(decoded.committed, end, now_ms))
+                record = structs.replace(decoded, committed=_now(decoded.committed, end, now_ms))
                 packed, encoded = encode(record)
             elif not isinstance(decoded, GroupRecord):
                 continue  # members of the consumer protocol join again, and only offsets outlive them
