@@ -175,7 +175,7 @@ def test_writing_back_ends_if_somebody_else_writes_there() -> None:
         first = await moved.send(moved.at_source, b"forgotten", b"too")
         await moved.send(moved.at_copy, b"later")
         written: list[dict[str, Any]] = []
-        while not (written and written[0]["stopped"]):
+        while not (written and written[0].stopped):
             await asyncio.sleep(0.2)
             services = moved.copy.up[0].node.services
             written = (await services.mirrors.service.progress(LINK)).written_back

@@ -132,12 +132,12 @@ async def facts_of(
     alerts = await attempt(DoctorCheck.ALERTS, cluster.alerts(), ())
     loads = None if quick or alerts is None else await attempt(DoctorCheck.LOAD, cluster.loads(), ())
     backup = None if quick or alerts is None else await attempt(DoctorCheck.BACKUP, cluster.backup(), None)
-    if backup is None and not quick and any(each.topic == TIER_TOPIC for each in placed):
+    if backup is None and not quick and any(place.topic == TIER_TOPIC for place in placed):
         why = "no broker serves HTTP to this machine" if alerts is None else "no broker with HTTP tells it"
         unknown.setdefault(DoctorCheck.BACKUP, f"the age of the backup is unknown: {why}")
     verdicts = None if alerts is None else await attempt(DoctorCheck.LAG, cluster.verdicts(), None)
     if settings is None:
-        topics = {each.topic for each in placed}
+        topics = {place.topic for place in placed}
         settings = await attempt(DoctorCheck.SETTINGS, topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS)), {})
     machines = await attempt(DoctorCheck.MACHINES, machines_of(cluster, brokers), {})
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
@@ -146,14 +146,14 @@ async def facts_of(
     if delay_targets(settings) and not silent:
         access, topic_acls = await attempt(DoctorCheck.SETTINGS, _topic_access(cluster), (access, topic_acls))
     closed_ports = await _closed_ports(cluster, brokers, {*silent, *fenced})
-    found = Facts(
+    facts = Facts(
         access=access,
         topic_acls=topic_acls,
         active=active,
         fenced=fenced,
         machines=machines,
         racks={broker.id: broker.rack for broker in brokers if broker.rack},
-        starts={each: await _start_command(cluster, each) for each in fenced},
+        starts={broker: await _start_command(cluster, broker) for broker in fenced},
         placed=tuple(placed),
         controller=controller,
         voters=voters,
@@ -177,22 +177,24 @@ async def facts_of(
         why = f"{'broker' if len(silent) == 1 else 'brokers'} {', '.join(map(str, silent))}: no answer"
         unknown.update(dict.fromkeys((DoctorCheck.ALERTS,) if quick else (*NOT_QUICK, DoctorCheck.ALERTS), why))
     if quick:
-        return found
-    there = [each for each in active if each not in silent]
-    disks = {broker: tuple(await attempt(DoctorCheck.DISK, disks_of(cluster, broker), [])) for broker in there}
+        return facts
+    answering = [broker for broker in active if broker not in silent]
+    disks = {broker: tuple(await attempt(DoctorCheck.DISK, disks_of(cluster, broker), [])) for broker in answering}
     damaged = await attempt(
-        DoctorCheck.DAMAGE, damaged_logs(cluster, [each for each in placed if each.leader not in silent]), []
+        DoctorCheck.DAMAGE, damaged_logs(cluster, [place for place in placed if place.leader not in silent]), []
     )
     if lags is None:
-        lags = [] if silent else await attempt(DoctorCheck.LAG, group_lags(cluster, marker_ends(found.verdicts)), [])
+        lags = [] if silent else await attempt(DoctorCheck.LAG, group_lags(cluster, marker_ends(facts.verdicts)), [])
     behind = list(lags)
     return replace(
-        found,
+        facts,
         disks=disks,
-        secret_files={broker: await _secret_file(cluster, broker) for broker in there if controller == NO_CONTROLLER},
+        secret_files={
+            broker: await _secret_file(cluster, broker) for broker in answering if controller == NO_CONTROLLER
+        },
         damaged=tuple(damaged),
-        lags={each.name: each.least for each in behind},
-        deserted={each.name for each in behind if each.state in (EMPTY, DEAD)},
+        lags={group.name: group.least for group in behind},
+        deserted={group.name for group in behind if group.state in (EMPTY, DEAD)},
     )
 
 
@@ -240,7 +242,7 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
     """Returns the controller, the voters, and the skew of the controller's clock. `away`: fenced and silent brokers."""
     before = cluster.now_ms()
     try:
-        found, _ = await quorum_state(cluster)
+        quorum, _ = await quorum_state(cluster)
     except ClusterRefusedError as problem:
         found_none = problem.code is ErrorCode.REQUEST_TIMED_OUT
         if not found_none and problem.exit_code != UNREACHABLE:
@@ -252,30 +254,30 @@ async def _quorum(cluster: ClusterQueries, away: set[int]) -> tuple[int | None, 
     after = cluster.now_ms()
     # The leader has always caught up just now: that is what its clock says.
     now = next(
-        (each.last_caught_up_timestamp for each in found.current_voters if each.replica_id == found.leader_id), -1
+        (voter.last_caught_up_timestamp for voter in quorum.current_voters if voter.replica_id == quorum.leader_id), -1
     )
     voters = tuple(
-        VoterLag(each.replica_id, max(0, now - each.last_caught_up_timestamp) if now > 0 else None)
-        for each in found.current_voters
+        VoterLag(voter.replica_id, max(0, now - voter.last_caught_up_timestamp) if now > 0 else None)
+        for voter in quorum.current_voters
     )
     skew = None if now <= 0 else 0 if before <= now <= after else now - (after if now > after else before)
-    return found.leader_id, voters, skew
+    return quorum.leader_id, voters, skew
 
 
 async def damaged_logs(cluster: ClusterQueries, placed: Sequence[Placed]) -> list[Placed]:
     """Returns the damaged partitions. Raises `ClusterRefusedError` if it finds none, but may not read all."""
-    found: list[Placed] = []
+    damaged: list[Placed] = []
     denied = ""
-    led = [each for each in placed if each.leader >= 0]
+    led = [place for place in placed if place.leader >= 0]
     for at in range(0, len(led), _AT_ONCE):
-        some = {(each.topic, each.partition): each for each in led[at : at + _AT_ONCE]}
-        leaders = {part: Leader(each.leader) for part, each in some.items()}
+        some = {(place.topic, place.partition): place for place in led[at : at + _AT_ONCE]}
+        leaders = {part: Leader(place.leader) for part, place in some.items()}
         answers = await fetch_of(cluster, leaders, dict.fromkeys(some, _NOWHERE), partition_bytes=1)
         for part, data in answers.items():
             if data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
-                found.append(some[part])
+                damaged.append(some[part])
             elif data.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED:
                 denied = part[0]
-    if denied and not found:
+    if denied and not damaged:
         raise ClusterRefusedError.of(denied, ErrorCode.TOPIC_AUTHORIZATION_FAILED, None)
-    return found
+    return damaged

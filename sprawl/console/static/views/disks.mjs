@@ -6,7 +6,7 @@ import { Badge, Loaded, Name, Panel } from "../parts.mjs";
 import { Table } from "../table.mjs";
 import { bytes, duration, milliseconds, visible } from "../text.mjs";
 
-const SLOW_MS = 250; // both as in reporting/conditions.py
+const SLOW_MS = 250; // both as in alerts/disks.py
 const FEW_DAYS = 3;
 const YEAR = 365;
 
