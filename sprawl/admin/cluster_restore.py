@@ -15,9 +15,9 @@ from datetime import UTC, datetime
 from typing import Final
 
 from crc32c import crc32c
-from msgspec import structs
 
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
+from sprawl.contract.fields import with_fields
 from sprawl.contract.restore import DrawnBack, RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
@@ -310,7 +310,7 @@ def restore_groups(
                     drawn.append(
                         DrawnBack(decoded.group_id, decoded.topic, decoded.partition, decoded.committed.offset, end)
                     )
-                record = structs.replace(decoded, committed=_now(decoded.committed, end, now_ms))
+                record = with_fields(decoded, committed=_now(decoded.committed, end, now_ms))
                 packed, encoded = encode(record)
             elif not isinstance(decoded, GroupRecord):
                 continue  # members of the consumer protocol join again, and only offsets outlive them

@@ -14,8 +14,6 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final, Generic, TypeVar
 from uuid import UUID
 
-import msgspec
-
 from sprawl.alerts.brokers import unwatched_alert
 from sprawl.any_node.tunnels import ABOUT_ONE_BROKER
 from sprawl.api.declarations import CLIENT_ID, Caller
@@ -25,6 +23,7 @@ from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import A, NodeCall, NoQuery
+from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
 from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
@@ -330,8 +329,8 @@ class CallerQueries:
         verdicts = []
         async for verdict in in_turns(answers.rows(), _VERDICTS_PER_TURN):
             if verdict.key is not None and self._cluster.readers.hides_key(self._caller, verdict.topic):
-                verdict = msgspec.structs.replace(verdict, key=None)
-            verdicts.append(msgspec.structs.replace(verdict, cause=verdict.full_cause))
+                verdict = with_fields(verdict, key=None)
+            verdicts.append(with_fields(verdict, cause=verdict.full_cause))
         return sorted(verdicts, key=lambda verdict: (verdict.group, verdict.topic))
 
     async def is_port_closed(self, host: str, port: int) -> bool:

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from msgspec import structs
-
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.contract.fields import with_fields
 from sprawl.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
 from sprawl.contract.topics import OneTopic
 from sprawl.validation.refusals import without_content
@@ -21,5 +20,5 @@ class SchemaRefusalRoutes(HttpRoutes):
             call.silent.update(answers.silent)
         refusals = sorted(answers.rows(), key=lambda refusal: -refusal.latest)
         if not all(self._cluster.readers.sees_all(call.caller, name) for name in {topic, *guarding}):
-            refusals = [structs.replace(refusal, reason=without_content(refusal.reason)) for refusal in refusals]
+            refusals = [with_fields(refusal, reason=without_content(refusal.reason)) for refusal in refusals]
         return TopicRefusals(bool(guarding), refusals)

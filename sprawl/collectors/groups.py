@@ -12,9 +12,8 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from typing import Final
 
-from msgspec.structs import replace
-
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
+from sprawl.contract.fields import with_fields
 from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.consumer_lag import ConsumerLag, LagMeasurement, NextRead, PartitionKey
 from sprawl.groups.health.arrivals import HOUR, HourlyEnds
@@ -138,7 +137,7 @@ class GroupLagMetrics:
             if record.time_ms is not None and record.time_ms > 0 and not timeline.knows(record.offset):
                 seconds = max(seconds, (self._wall_ms() - record.time_ms) / 1000)
         arrivals = timeline.hourly.arrivals(now, timeline.rate(HOUR) or 0.0)
-        return replace(lag, records=records, seconds=seconds, unread=unread, arrivals=arrivals)
+        return with_fields(lag, records=records, seconds=seconds, unread=unread, arrivals=arrivals)
 
     def _lag(self, read: NextRead, measurement: LagMeasurement) -> PartitionLag:
         """Groups with `auto.offset.reset=latest` pass over the records that were there before them, and some groups

@@ -8,9 +8,17 @@ The string is the description in the OpenAPI document. The HTTP API refuses requ
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Annotated, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, Final, TypeAlias, TypeVar
 
 from msgspec import UNSET, UnsetType
+
+# Copies a struct with some fields changed. mypy checks names and types of fields only in `dataclasses.replace`.
+if TYPE_CHECKING:
+    from dataclasses import replace as with_fields
+else:
+    from msgspec.structs import replace as with_fields
+
+__all__ = ["INT16", "INT32", "INT64", "Omittable", "OnlyPlan", "Spec", "or_none", "with_fields"]
 
 T = TypeVar("T")
 

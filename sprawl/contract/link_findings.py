@@ -19,7 +19,7 @@ from typing import Annotated, Final, NamedTuple, Self
 import msgspec
 
 from sprawl.contract.diagnosis import Diagnosis, Level
-from sprawl.contract.fields import INT32, INT64, Spec
+from sprawl.contract.fields import INT32, INT64, Spec, with_fields
 
 
 class MoveStep(StrEnum):
@@ -210,7 +210,7 @@ class LinkFinding(LinkDiagnosis, frozen=True, kw_only=True):
         """Returns the finding as one that an operator may accept."""
         accept = f"`link verify --accept {quote(self.subject)}` accepts it"
         step = f"{self.step}; or {accept}" if self.step else accept
-        finding = msgspec.structs.replace(self, step=step, choice=LinkChoice(facts, stops))
+        finding = with_fields(self, step=step, choice=LinkChoice(facts, stops))
         finding._derive_level(matters=True)
         return finding
 

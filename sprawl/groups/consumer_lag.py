@@ -21,9 +21,9 @@ from typing import Final, Protocol
 from uuid import UUID
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from sprawl.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
+from sprawl.contract.fields import with_fields
 from sprawl.groups.coordinator import GroupCoordinator, GroupListing
 from sprawl.groups.offsets import GroupOffsets
 from sprawl.groups.share.group import ShareGroup
@@ -103,7 +103,7 @@ class FinishedRecords:
             known = counted if counted >= ends[read.key] else self._until.get((read.group, read.key), 0)
             if read.offset < known <= counted:  # above `counted`, an operator has moved the group back
                 until[read.group, read.key] = known
-                moved[place] = replace(read, offset=known, finished=counted - known)
+                moved[place] = with_fields(read, offset=known, finished=counted - known)
         self._until = until
         return moved
 

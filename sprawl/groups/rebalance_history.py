@@ -13,8 +13,7 @@ from collections import deque
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
+from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import Rebalance, RebalanceMember, RebalanceOutcome
 from sprawl.groups.requests import Instant, StoredGroup, StoredMember
 from sprawl.groups.roster import GroupMember
@@ -47,7 +46,7 @@ class RebalanceHistory:
     def formed(self, generation: int, members: Iterable[GroupMember | StoredMember]) -> None:
         """Records the members of the new generation."""
         assert self._is_open, "a generation without a rebalance"
-        self._past[-1] = self._counted(replace(self._past[-1], generation=generation), members)
+        self._past[-1] = self._counted(with_fields(self._past[-1], generation=generation), members)
 
     def done(self, now: Instant) -> None:
         self._end(RebalanceOutcome.DONE, now)
@@ -69,7 +68,7 @@ class RebalanceHistory:
     def _end(self, outcome: RebalanceOutcome, now: Instant) -> None:
         if self._is_open:
             took = round(now.monotonic_ms - self._began)
-            self._past[-1] = replace(self._past[-1], outcome=outcome, took_ms=took)
+            self._past[-1] = with_fields(self._past[-1], outcome=outcome, took_ms=took)
 
     def _count(self, members: Iterable[GroupMember | StoredMember]) -> dict[str, RebalanceMember]:
         self._members = {
@@ -84,7 +83,7 @@ class RebalanceHistory:
         before, now = self._members, self._count(members)
         joined = [who for name, who in now.items() if name not in before]
         left = [who for name, who in before.items() if name not in now]
-        return replace(
+        return with_fields(
             rebalance,
             members=len(now),
             joined=len(joined),

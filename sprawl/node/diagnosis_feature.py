@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from msgspec.structs import replace
-
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import NoQuery
+from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -30,7 +29,7 @@ class DiagnosisFeature(NodeFeature):
     async def _firing(self, requester: Requester, _: NoQuery) -> list[Alert]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         now = self._clock.monotonic()
-        return [replace(state.alert, for_seconds=round(now - state.since, 3)) for state in self.alerts]
+        return [with_fields(state.alert, for_seconds=round(now - state.since, 3)) for state in self.alerts]
 
     async def _visible_verdicts(self, requester: Requester, query: VerdictQuery) -> list[Verdict]:
         """Returns the verdicts on the groups and topics that the requester may describe."""
@@ -43,8 +42,8 @@ class DiagnosisFeature(NodeFeature):
             if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
                 continue
             if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
-                verdict = replace(verdict, key=None)
+                verdict = with_fields(verdict, key=None)
             if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
-                verdict = replace(verdict, transactional_id=None, command=None)
+                verdict = with_fields(verdict, transactional_id=None, command=None)
             visible.append(verdict)
         return visible

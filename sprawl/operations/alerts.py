@@ -11,12 +11,12 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from msgspec import UNSET, UnsetType
-from msgspec.structs import replace
 
 from sprawl.alerts.catalog import RULES
 from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.contract.alerts import Alert, PastAlert
 from sprawl.contract.diagnosis import Level
+from sprawl.contract.fields import with_fields
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, setting_of
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError
@@ -33,7 +33,8 @@ _ALL_BROKERS: Final = ""
 def merged(alerts: Iterable[Alert], silences: Sequence[AlertSilence], now_ms: int) -> list[Alert]:
     """Marks silenced alerts, and sorts all: audible ones first, then the critical ones, then the oldest."""
     marked = (
-        replace(alert, silenced_until=silenced_until(silences, alert.kind, alert.subject, now_ms)) for alert in alerts
+        with_fields(alert, silenced_until=silenced_until(silences, alert.kind, alert.subject, now_ms))
+        for alert in alerts
     )
     return sorted(marked, key=lambda alert: (alert.silenced_until is not None, alert.level.rank, -alert.for_seconds))
 

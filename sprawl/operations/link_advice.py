@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from shlex import join
 from typing import Final
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import astuple
 
 from sprawl.contract.diagnosis import some_names
+from sprawl.contract.fields import with_fields
 from sprawl.contract.link_findings import LinkAspect, LinkFinding, LinkOutcome, MoveStep, outcomes_of
 from sprawl.contract.links import LinkAction, LinkAdvice, MirrorProgress
 
@@ -51,7 +52,7 @@ def next_step(name: str, link: LinkSituation) -> LinkAdvice:
         words.append("--all")
     elif advice.topics:
         words += ["--topics", ",".join(advice.topics)]
-    return replace(advice, command=f"sprawl-admin link {join(words)}")
+    return with_fields(advice, command=f"sprawl-admin link {join(words)}")
 
 
 def _is_quiet(mirror: MirrorProgress) -> bool:

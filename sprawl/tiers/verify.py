@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from crc32c import crc32c
-from msgspec.structs import replace
 
 from sprawl.contract.diagnosis import Level, Subject
+from sprawl.contract.fields import with_fields
 from sprawl.contract.loads import OVERDUE_FACTOR
 from sprawl.contract.tiers import TierFinding, Trouble
 from sprawl.objects.contract import ListedObject
@@ -43,8 +43,8 @@ def finding_in(trouble: Trouble, name: str, key: TopicIdPartition, start: int, e
 def named(finding: TierFinding, topics_by_id: Mapping[str, str]) -> TierFinding:
     if not finding.subjects:
         return finding
-    subject = replace(finding.subjects[0], name=topics_by_id.get(finding.id.name, finding.id.name))
-    return replace(finding, subjects=(subject,), partition=f"{subject.name}-{subject.part}")
+    subject = with_fields(finding.subjects[0], name=topics_by_id.get(finding.id.name, finding.id.name))
+    return with_fields(finding, subjects=(subject,), partition=f"{subject.name}-{subject.part}")
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections import Counter, OrderedDict
 from typing import Final
 
-from msgspec.structs import replace
-
+from sprawl.contract.fields import with_fields
 from sprawl.contract.topic_activity import SchemaRefusal
 
 _REASONS_OF_TOPIC: Final = 20
@@ -35,8 +34,8 @@ class SchemaRefusals:
         self.counts[labels if labels in self.counts or len(self.counts) < _MOST_COUNTERS else _OTHER] += refusal.records
         reasons = self._latest.pop(topic, OrderedDict())
         self._latest[topic] = reasons
-        cause = replace(refusal, records=0, latest=0)
-        reasons[cause] = replace(refusal, records=reasons.pop(cause, cause).records + refusal.records)
+        cause = with_fields(refusal, records=0, latest=0)
+        reasons[cause] = with_fields(refusal, records=reasons.pop(cause, cause).records + refusal.records)
         if len(reasons) > _REASONS_OF_TOPIC:
             reasons.popitem(last=False)
         if len(self._latest) > _MOST_TOPICS:

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Annotated
 
 import typer
-from msgspec import UNSET, structs
+from msgspec import UNSET
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, described, numbers_in, show, show_rows
@@ -15,6 +15,7 @@ from sprawl.admin.output import Cells, all_cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.contract.fields import with_fields
 from sprawl.contract.restore import RestoredPartitionRow, RestoreReport
 from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
 from sprawl.operations.doctor.examination import examine, examine_stop
@@ -227,6 +228,4 @@ def _restore_facts(report: RestoreReport) -> Cells:
 
 
 def _without_time(partition: RestoredPartitionRow) -> Cells:
-    narrow = structs.replace(partition)
-    narrow.known_until = UNSET
-    return all_cells(narrow)
+    return all_cells(with_fields(partition, known_until=UNSET))

@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 import typer
 from msgspec import UNSET
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
@@ -20,6 +20,7 @@ from sprawl.admin.session import ask
 from sprawl.admin.times import utc
 from sprawl.config.named_files import read_file
 from sprawl.contract.diagnosis import some_names
+from sprawl.contract.fields import with_fields
 from sprawl.contract.link_findings import LinkAspect, LinkFindingRow, MoveStep, RecordRange, outcomes_of
 from sprawl.contract.links import (
     LinkChanges,
@@ -225,7 +226,7 @@ def link_verify(
         if quick and result.unread:
             say("The other records are not compared. Before you move consumers, run this command without --quick.")
     else:
-        show(replace(result, findings=findings), output, flat_rows(findings, output, _finding_cells))
+        show(with_fields(result, findings=findings), output, flat_rows(findings, output, _finding_cells))
     if any(finding.matters for finding in findings):
         raise typer.Exit(UNHEALTHY)
 
@@ -257,7 +258,7 @@ def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: Ver
         inventory = _verify(where, name, TopicsToVerify(topics))
     findings = inventory.findings + [finding for finding in findings if finding not in inventory.findings]
     outcomes = UNSET if inventory.outcomes is UNSET else outcomes_of(findings, LinkAspect)
-    return replace(inventory, findings=findings, equal_records=equal, unread=[], outcomes=outcomes)
+    return with_fields(inventory, findings=findings, equal_records=equal, unread=[], outcomes=outcomes)
 
 
 def _offsets_in(ranges: Sequence[RecordRange]) -> int:

@@ -19,9 +19,8 @@ from collections import Counter
 from math import inf
 from typing import Final
 
-from msgspec.structs import replace
-
 from sprawl.contract.diagnosis import Level, Subject
+from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.groups.health.member_stays import MemberStays, slow_window
@@ -186,7 +185,7 @@ class TopicCase:
         cause += f"and times out in {left}"
         step = "restart its producer, which aborts the transaction, and lower its transaction.timeout.ms"
         command = shlex.join(["sprawl-admin", "txn", "describe", transaction.transactional_id])
-        return replace(self.says(kind, level, cause, step, command), transactional_id=transaction.transactional_id)
+        return with_fields(self.says(kind, level, cause, step, command), transactional_id=transaction.transactional_id)
 
     def _slow_poll(self) -> Verdict | None:
         stays = self._stays.slow(self.now)
@@ -255,7 +254,7 @@ class TopicCase:
                 verdict = self._stalled_at(part, owner, len(still) - 1)
                 if verdict is None or not self._is_starting(part):
                     return verdict
-                return replace(verdict, level=_ADVICE, cause=f"{verdict.cause}. The member may still be starting")
+                return with_fields(verdict, level=_ADVICE, cause=f"{verdict.cause}. The member may still be starting")
         return None
 
     def _is_starting(self, part: PartitionProgress) -> bool:
@@ -298,7 +297,7 @@ class TopicCase:
         if self._is_catching_up():
             seconds = self._records / (rates.total_read - rates.total_arrived)
             cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
-            return replace(self.says(VerdictKind.CATCHING_UP, _OK, cause), done_in_seconds=seconds)
+            return with_fields(self.says(VerdictKind.CATCHING_UP, _OK, cause), done_in_seconds=seconds)
         hottest = max(self.behind, key=lambda part: rates.arrived.get(part.lag.partition, 0.0))
         arrived, count = rates.arrived.get(hottest.lag.partition, 0.0), len(self.partitions)
         stands_out = arrived > 0 and arrived * (count - 1) >= 2 * (rates.total_arrived - arrived)
@@ -318,7 +317,7 @@ class TopicCase:
             hot = self._hot(hottest, arrived / rates.total_arrived, level, evidence)
             if hot is not None:
                 is_certain = hot.key is not None and count > 1 and growing_for >= _HOT_KEY_SECONDS
-                return replace(hot, level=_WARNING) if is_certain else hot
+                return with_fields(hot, level=_WARNING) if is_certain else hot
         return self._too_slow(level, evidence)
 
     def _hot(self, part: PartitionProgress, share: float, level: Level, evidence: str) -> Verdict | None:
@@ -327,7 +326,7 @@ class TopicCase:
             cause = f"{evidence}. {keys.share * share:.0%} of the records have one key, in {self._name(part)}"
             step = "split this key in the producers, or handle its records faster. "
             step += "More consumers or partitions will not help"
-            return replace(self.says(VerdictKind.HOT_KEY, level, cause, step), key=keys.key)
+            return with_fields(self.says(VerdictKind.HOT_KEY, level, cause, step), key=keys.key)
         if len(self.partitions) == 1:
             return None
         cause = f"{evidence}. {self._name(part)} gets {share:.0%} of the records"

@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from msgspec.structs import replace
-
+from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import MarkerRange, Verdict
 from sprawl.groups.health.causes import TopicCase
 from sprawl.groups.health.facts import GroupFacts, PartitionLag
@@ -45,7 +44,7 @@ class GroupJudge:
             loss_case = LossCase(case, reported)
             verdict = loss_case.verdict(case.verdict())
             cause = f"group {self._group} {verdict.cause}"
-            judgement.verdicts.append(replace(verdict, cause=cause, markers=tuple(_markers(lags))))
+            judgement.verdicts.append(with_fields(verdict, cause=cause, markers=tuple(_markers(lags))))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
         return judgement

@@ -7,10 +7,9 @@ import shlex
 from dataclasses import dataclass, field
 from typing import Final
 
-from msgspec.structs import replace
-
 from sprawl.config.topics import WAIT_GROUPS
 from sprawl.contract.diagnosis import Level
+from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.causes import TopicCase
 from sprawl.groups.health.countdown import Countdown, countdown
@@ -76,7 +75,7 @@ class LossCase:
             return behind
         if loss.kind is behind.kind or behind.step is None or behind.level is _OK:
             return loss
-        return replace(
+        return with_fields(
             behind,
             kind=loss.kind,
             level=_WARNING,
@@ -169,13 +168,13 @@ class LossCase:
         if end.seconds > horizon:
             is_worth_saying = behind.kind is VerdictKind.IDLE or end.seconds < 2 * _DAY
             outlook = f". At this pace, {end.setting} deletes unread {place} {when}" if is_worth_saying else ""
-            return replace(behind, cause=behind.cause + outlook, loses_in_seconds=end.seconds)
+            return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=end.seconds)
         cause = f"loses {place} {when}, when {end.setting} deletes them"
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
         command = self._wait_command(part)
         remedy = f"{step}, or raise {end.setting}" + (", or let retention wait for the group" if command else "")
         verdict = case.says(VerdictKind.ABOUT_TO_LOSE, _WARNING, cause, remedy, command)
-        return replace(verdict, loses_in_seconds=end.seconds)
+        return with_fields(verdict, loses_in_seconds=end.seconds)
 
     def _wait_command(self, part: PartitionProgress) -> str | None:
         """Returns None if retention waits for the group already, or cannot."""

@@ -6,8 +6,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from msgspec.structs import replace
-
 from sprawl.alerts.catalog import RULES
 from sprawl.contract.alerts import Alert
 from sprawl.contract.diagnosis import (
@@ -17,6 +15,7 @@ from sprawl.contract.diagnosis import (
     Level,
     ProblemId,
 )
+from sprawl.contract.fields import with_fields
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.doctor.kinds import (
     NAMED_MOST,
@@ -54,7 +53,7 @@ def check_alerts(facts: Facts, findings: Sequence[Finding]) -> Iterator[Finding]
             joined[alert.kind, problems.get((_check_of(alert), _subject_name(alert)))].append(alert)
     for (_, problem), alerts in joined.items():
         finding = _finding(alerts)
-        yield finding if problem is None else replace(finding, level=Level.ADVICE, caused_by=(problem,))
+        yield finding if problem is None else with_fields(finding, level=Level.ADVICE, caused_by=(problem,))
 
 
 def _subject_name(alert: Alert) -> str | None:
@@ -77,4 +76,4 @@ def _finding(alerts: Sequence[Alert]) -> Finding:
     step = first.step or f"follow the page about {first.kind}"
     names = (f"node {alert.node}" if alert.is_about(THIS_NODE) else alert.subject for alert in alerts)
     title = listed(list(dict.fromkeys(names)))
-    return replace(kind.about(subjects, "; ".join(causes), step, first.command), subject=title, title=title)
+    return with_fields(kind.about(subjects, "; ".join(causes), step, first.command), subject=title, title=title)

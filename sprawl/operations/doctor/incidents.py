@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from msgspec import UNSET
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict
 
 from sprawl.contract.diagnosis import (
     DoctorCheck,
@@ -20,6 +20,7 @@ from sprawl.contract.diagnosis import (
     Subject,
 )
 from sprawl.contract.events import ClusterEvent
+from sprawl.contract.fields import with_fields
 
 
 def incidents_of(findings: Iterable[Finding], events: Iterable[ClusterEvent] = ()) -> list[Incident]:
@@ -39,7 +40,7 @@ def incidents_of(findings: Iterable[Finding], events: Iterable[ClusterEvent] = (
 def _incident(root: Finding, explained: Sequence[Finding], fenced_since: Mapping[Subject, int]) -> Incident:
     level = min((finding.level for finding in (root, *explained)), key=lambda level: level.rank)
     since = fenced_since.get(root.subjects[0]) if root.check is DoctorCheck.BROKERS and root.subjects else None
-    fields = asdict(replace(root, level=level))
+    fields = asdict(with_fields(root, level=level))
     return Incident(**fields, explained=tuple(explained), effects=tuple(_effects(explained)), since=since)
 
 
