@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.contract.restore import RestoredPartitionRow
 from sprawl.contract.tiers import Trouble
 from sprawl.diskless.catalog import PartitionStanding
 from sprawl.diskless.objects import ROOT, number_in
@@ -368,7 +369,7 @@ def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last
     tell(24, story, settings=SETTINGS | settings | {"sprawl.tier.delete.grace.ms": "60000"})
 
 
-async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> dict[str, Any]:
+async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> RestoredPartitionRow:
     """Restores the cluster on a new disk, and returns what the report says of its only partition."""
     member = it.cluster.members[1]
     member.crash()
@@ -380,7 +381,7 @@ async def restore_from_bucket(it: TieredWorld, *, accept_loss: bool = False) -> 
     found = await member.machine.run(restore(store, runtime, request))
     member.start()
     (partition,) = found.partitions
-    return dict(partition)
+    return partition
 
 
 async def verified(it: TieredWorld) -> BucketReport:

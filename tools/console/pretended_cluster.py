@@ -19,12 +19,12 @@ import msgspec
 from msgspec import structs, to_builtins
 
 from sprawl import __version__
-from sprawl.api.topics import TOPIC
 from sprawl.console.pages import console_pages
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.contract.loads import NodeLoad
+from sprawl.contract.topics import TopicSummary
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.operations.links import summary, with_progress
 from sprawl.operations.loads import load_row
@@ -103,7 +103,7 @@ class PretendedCluster:
             "/v1/alerts/history": list,
             "/v1/events": self._events,
             "/v1/topics": lambda **query: [
-                {name: topic[name] for name in TOPIC["properties"]} for topic in self._topics(**query)
+                {name: topic[name] for name in TopicSummary.__struct_encode_fields__} for topic in self._topics(**query)
             ],
             "/v1/topic-activity": lambda search="", only="all", **page: self._topic_activity(search, only, **page),
             "/v1/topics/{name}": lambda name: next(each for each in self.topics if each["name"] == name),
