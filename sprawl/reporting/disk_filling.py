@@ -4,6 +4,7 @@ The forecast needs three hours of history, because a start, an import or a burst
 """
 
 from __future__ import annotations
+
 import math
 from collections import deque
 from collections.abc import Collection
@@ -46,5 +47,3 @@ def _slope(points: Collection[tuple[float, int]]) -> float:
     mean_y = sum(y for _, y in points) / count
     spread = sum((x - mean_x) ** 2 for x, _ in points)
     return sum((x - mean_x) * (y - mean_y) for x, y in points) / spread if spread else 0.0
-
-
