@@ -10,7 +10,7 @@ from collections.abc import AsyncGenerator, Iterator, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from sprawl.client.topic_client import LED_ELSEWHERE
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -20,11 +20,13 @@ from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ANY_SIZE
 from sprawl.reading.cursor import TopicCursor
 from sprawl.reading.left_out import LeftOut, LeftOutCause
-from sprawl.reading.quota import ReadQuota
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.primitives import INT64_MAX
 from sprawl_protocol.records import Record
+
+if TYPE_CHECKING:
+    from sprawl.reading.quota import ReadQuota  # imports the quorum, which commands do not need
 
 _WAIT_MS: Final = 500
 _SEARCH_PATIENCE: Final = 0.25

@@ -267,3 +267,10 @@ def test_kafkas_way_to_add_an_acl_is_refused_with_the_right_command() -> None:
     done = CliRunner().invoke(cli.app, "acls --add --allow-principal User:ann --operation Read --topic orders".split())
     assert done.exit_code == 2
     assert "sprawl-admin acl create User:ann read --topic orders" in " ".join(done.stderr.split())
+
+
+def test_commands_of_groups_import_neither_storage_nor_rich() -> None:
+    """Each of them would add a tenth to the time of a start."""
+    program = "import sys, sprawl.admin.commands.group; print(*sys.modules)"
+    modules = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+    assert {"sprawl.storage", "rich"}.isdisjoint(modules)
