@@ -9,7 +9,7 @@ from typing import NoReturn
 
 import typer
 
-from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 
 _harmless: ContextVar[int | None] = ContextVar("harmless", default=None)
 """The exit code that is no failure for this command, by `--if-exists` or `--if-not-exists`."""
@@ -23,7 +23,8 @@ def tolerate(code: int | None) -> None:
 def fail(message: str, code: int) -> NoReturn:
     """Ends a command."""
     if code == _harmless.get():
-        typer.echo(f"{message}; nothing to do", err=True)
+        outcome = "it stays as it is, also where it differs from this command" if code == CONFLICT else "nothing to do"
+        typer.echo(f"{message}; {outcome}", err=True)
         raise typer.Exit
     typer.echo(f"Error: {message}", err=True)
     raise typer.Exit(code)

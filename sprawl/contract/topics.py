@@ -144,6 +144,18 @@ class PlannedDeletion(NamedTopic):
     """Partitions whose records are not counted."""
 
 
+class DeclaredChange(Struct):
+    """A difference between a cluster and the files of `sprawl-admin apply`."""
+
+    name: str
+    kind: str
+    action: Literal["create", "alter", "delete", "keep"]
+    setting: str | None = None
+    present: str | None = None
+    wanted: str | None = None
+    note: str | None = None
+
+
 class PlannedPurge(NamedTopic):
     id: UUID | None
     partitions: int

@@ -58,6 +58,12 @@ class Rule:
     permission: Permission = Permission.ANY
     host: str | None = None
 
+    @classmethod
+    def of(cls, entry: AclEntry) -> Rule:
+        return cls(
+            What(entry.type, entry.name, entry.pattern), entry.principal, entry.operation, entry.permission, entry.host
+        )
+
     def entry(self) -> AclEntry:
         """Returns the entry of a rule that leaves only the host open."""
         what, host = self.what, self.host or ANY_HOST
@@ -109,7 +115,7 @@ class Grant:
             for kind, name, operation in wanted
         ]
         for rule in rules:
-            _check_meant(rule.entry())
+            check_meant(rule.entry())
             if "," in (rule.what.name or ""):
                 raise ClusterRefusedError(
                     f"{rule.what.name}: this is one name. Grant each name by itself; `acl create` takes a name with a "
@@ -119,7 +125,7 @@ class Grant:
         return rules
 
 
-def _check_meant(entry: AclEntry) -> None:
+def check_meant(entry: AclEntry) -> None:
     """Refuses patterns and lists, which brokers take for plain names that match nothing. Raises
     `ClusterRefusedError`."""
     problem = _problem_of_principal(entry.principal) or _problem_of_name(entry) or _problem_of_host(entry.host)
@@ -207,7 +213,7 @@ async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[Li
     """Creates no entry if one of them would match nothing. Raises `ClusterRefusedError`."""
     wanted = [rule.entry() for rule in rules]
     for entry in wanted:
-        _check_meant(entry)
+        check_meant(entry)
     creations = [
         AclCreation(
             resource_type=int(each.type),

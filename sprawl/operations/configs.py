@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS
@@ -11,11 +11,13 @@ from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.contract.configs import SETTING_SOURCES, DescribedSetting, ListedSubscription, SettingValue
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_succeed
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResourceResult,
     DescribeConfigsResponse,
+    DescribeConfigsResult,
     IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestAlterConfigsResource,
@@ -144,26 +146,52 @@ async def topic_settings(
     cluster: ClusterQueries, topics: Iterable[str], keys: Sequence[str]
 ) -> dict[str, dict[str, str]]:
     """Returns these settings of each topic that still exists."""
-    names = sorted(set(topics))
+    return {
+        result.resource_name: {config.name: config.value or "" for config in result.configs}
+        async for result in _described(cluster, "topic", topics, list(keys))
+        if not result.error_code
+    }
+
+
+async def own_settings(cluster: ClusterQueries, kind: str, names: Iterable[str]) -> dict[str, dict[str, str]]:
+    """Returns the settings that each topic or group has set itself, without topics that were deleted meanwhile.
+
+    Raises `ClusterRefusedError`."""
     settings: dict[str, dict[str, str]] = {}
+    async for result in _described(cluster, kind, names, None):
+        if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+            continue
+        must_succeed(f"{kind} {result.resource_name}", result)
+        own = [config for config in result.configs if _SOURCES.get(config.config_source) == kind]
+        settings[result.resource_name] = dict(sorted((config.name, config.value or "") for config in own))
+    return dict(sorted(settings.items()))
+
+
+async def _described(
+    cluster: ClusterQueries, kind: str, wanted: Iterable[str], keys: list[str] | None
+) -> AsyncIterator[DescribeConfigsResult]:
+    names = sorted(set(wanted))
     for at in range(0, len(names), _AT_ONCE):
         resources = [
-            DescribeConfigsResource(resource_type=KINDS["topic"], resource_name=name, configuration_keys=list(keys))
+            DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
             for name in names[at : at + _AT_ONCE]
         ]
-        answer = await cluster.ask(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)
-        for result in answer.results:
-            if not result.error_code:
-                settings[result.resource_name] = {config.name: config.value or "" for config in result.configs}
-    return settings
+        for result in (await cluster.ask(DescribeConfigsRequest(resources=resources), DescribeConfigsResponse)).results:
+            yield result
+
+
+async def configured_names(cluster: ClusterQueries, kind: str) -> list[str]:
+    """Returns the groups or subscriptions that have settings. Raises `ClusterRefusedError`."""
+    if kind != CLIENT_METRICS and cluster.version_of(ListConfigResourcesRequest) < 1:
+        raise ClusterRefusedError.of(f"{kind}s", ErrorCode.UNSUPPORTED_VERSION, "Kafka lists them since version 4.1")
+    answer = await cluster.ask(ListConfigResourcesRequest(resource_types=[KINDS[kind]]), ListConfigResourcesResponse)
+    must_succeed(kind.replace("-", " "), answer)
+    return sorted(resource.resource_name for resource in answer.config_resources)
 
 
 async def list_subscriptions(cluster: ClusterQueries) -> list[ListedSubscription]:
-    request = ListConfigResourcesRequest(resource_types=[KINDS[CLIENT_METRICS]])
-    answer = await cluster.ask(request, ListConfigResourcesResponse)
-    must_succeed("client metrics", answer)
     rows = []
-    for name in sorted(resource.resource_name for resource in answer.config_resources):
+    for name in await configured_names(cluster, CLIENT_METRICS):
         values = {setting.name: setting.value for setting in await settings_of(cluster, CLIENT_METRICS, name)}
         rows.append(
             ListedSubscription(

@@ -98,8 +98,9 @@ async def _alter(cluster: ClusterQueries, request: AlterUserScramCredentialsRequ
 
 
 OTHERS: Final = "*"
+ENTITY_TYPES: Final = ("user", "client-id", "ip")
 Whom = Mapping[str, str]
-"""Names by entity type: `user`, `client-id`, `ip`."""
+"""Names by entity type."""
 _EXACTLY: Final = 0
 _DEFAULT: Final = 1
 
@@ -117,14 +118,14 @@ async def alter_quota(
         entries=[AlterClientQuotasRequestEntryData(entity=entity, ops=operations)], validate_only=only_check
     )
     (result,) = (await cluster.ask(request, AlterClientQuotasResponse)).entries
-    must_succeed(f"quota of {_spelled(whom)}", result)
+    must_succeed(f"quota of {quota_name(whom)}", result)
 
 
 async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) -> list[ListedQuota]:
     """Deletes all limits of exactly this entity, and returns them."""
     rows = await list_quotas(cluster, whom, strict=True)
     if not rows:
-        raise ClusterRefusedError(f"there is no quota of {_spelled(whom)}", NOT_FOUND)
+        raise ClusterRefusedError(f"there is no quota of {quota_name(whom)}", NOT_FOUND)
     if execute:
         there = [name for name in QUOTA_LIMITS if structs.asdict(rows[0])[name] is not None]
         await alter_quota(cluster, whom, dict.fromkeys(there), only_check=False)
@@ -133,6 +134,14 @@ async def delete_quota(cluster: ClusterQueries, whom: Whom, *, execute: bool) ->
 
 async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = False) -> list[ListedQuota]:
     """Returns the quotas that name this entity, or all. `strict` leaves out quotas that name further entities."""
+    quotas = await described_quotas(cluster, whom, strict=strict)
+    return [ListedQuota(quota_name(named), *map(limits.get, QUOTA_LIMITS)) for named, limits in quotas]
+
+
+async def described_quotas(
+    cluster: ClusterQueries, whom: Whom, *, strict: bool = False
+) -> list[tuple[Whom, dict[str, float]]]:
+    """Returns the entity and the limits of each quota that `list_quotas` lists."""
     components = [
         ComponentData(entity_type=kind, match_type=_DEFAULT, match=None)
         if name == OTHERS
@@ -142,13 +151,12 @@ async def list_quotas(cluster: ClusterQueries, whom: Whom, *, strict: bool = Fal
     request = DescribeClientQuotasRequest(components=components, strict=strict)
     answer = await cluster.ask(request, DescribeClientQuotasResponse)
     must_succeed("quotas", answer)
-    rows = []
+    quotas: list[tuple[Whom, dict[str, float]]] = []
     for entry in answer.entries or ():
         named = {part.entity_type: OTHERS if part.entity_name is None else part.entity_name for part in entry.entity}
-        limits = {value.key: value.value for value in entry.values}
-        rows.append(ListedQuota(_spelled(named), *map(limits.get, QUOTA_LIMITS)))
-    return sorted(rows, key=lambda row: row.name)
+        quotas.append((named, {value.key: value.value for value in entry.values}))
+    return sorted(quotas, key=lambda quota: quota_name(quota[0]))
 
 
-def _spelled(whom: Whom) -> str:
-    return ",".join(f"{kind}={whom[kind]}" for kind in ("user", "client-id", "ip") if kind in whom)
+def quota_name(whom: Whom) -> str:
+    return ",".join(f"{kind}={whom[kind]}" for kind in ENTITY_TYPES if kind in whom)

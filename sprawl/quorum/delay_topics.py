@@ -18,8 +18,8 @@ _FIXED: Final = {"retention.ms": "-1", "retention.bytes": "-1", "message.timesta
 """Settings of all delay topics. Older versions obey them, too, and so delete no waiting record."""
 _POLICY: Final = "cleanup.policy"
 """Decides whether records replace each other. So each delay topic has its own, whatever the brokers' default is."""
-_SEGMENT_MS: Final = str(6 * 3_600_000)
-"""Only closed segments are deleted, and copied records should not stay for long."""
+DELAY_TOPIC_SETTINGS: Final = {"segment.ms": str(6 * 3_600_000), _POLICY: "delete", **_FIXED}
+"""Settings that a new delay topic gets. Segments are short, because only closed ones are deleted."""
 
 
 def new_delay_topic(image: MetadataImage, name: str, given: Mapping[str, str]) -> dict[str, str]:
@@ -30,7 +30,7 @@ def new_delay_topic(image: MetadataImage, name: str, given: Mapping[str, str]) -
         return dict(given)
     check_target(image, name, given)
     _check_fixed({**_FIXED, **given})
-    return {"segment.ms": _SEGMENT_MS, _POLICY: "delete", **_FIXED, **given}
+    return {**DELAY_TOPIC_SETTINGS, **given}
 
 
 def check_target(image: MetadataImage, name: str, given: Mapping[str, str]) -> None:

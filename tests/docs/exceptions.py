@@ -54,6 +54,7 @@ ON_THE_TOURS_BROKER = (
     "docs/schema-registry.md",
     "docs/how-to/tables.md",
     "docs/how-to/consumer-behind.md",
+    "docs/how-to/topics-in-git.md",
     "docs/undo.md",
     "docs/erasure.md",
     "docs/http-api.md",

@@ -1,0 +1,101 @@
+"""`sprawl-admin apply` and `export`: topics, groups' settings, ACLs and quotas as files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.options import OutputOption, Yes, for_people, show_rows
+from sprawl.admin.output import visible
+from sprawl.admin.session import Session, run
+from sprawl.admin.target import Target
+from sprawl.config.named_files import read_file
+from sprawl.contract.topics import DeclaredChange
+from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE, ClusterRefusedError
+
+app = typer.Typer()
+
+
+@app.command("apply")
+def apply(
+    where: Target,
+    paths: Annotated[
+        list[str], typer.Argument(help="YAML files, or directories of them. - is standard input.", metavar="FILE...")
+    ],
+    prune: Annotated[bool, typer.Option("--prune", help="Also remove what the files claim and do not list.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="End with 7 if the cluster differs from the files.")] = False,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Make topics, groups' settings, ACLs and quotas what files say. Without `--yes`, only show the plan.
+
+    The files may also have Strimzi's KafkaTopic and KafkaUser.
+
+    Example: `sprawl-admin apply topics.yaml --yes`
+    """
+    from sprawl.operations.declared.applying import FilePlan  # `sprawl-admin --help` imports this module
+    from sprawl.operations.declared.files import read_files
+
+    if check and yes:
+        fail("Choose one of --check and --yes.", USAGE)
+    with wrong_usage(OSError, ClusterRefusedError):
+        files = read_files({name: read_file(name) for path in paths for name in _files_at(path)})
+    _say_left_out(files.left_out)
+
+    async def work(session: Session) -> list[DeclaredChange]:
+        plan = FilePlan(session, files, prune=prune)
+        changes = await plan.check()
+        if changes or not for_people(output):
+            show_rows(changes, output)
+        if yes:
+            await plan.carry_out()
+        return changes
+
+    changes = run(where, work, once=True)
+    typer.echo(_summary(changes, is_done=yes), err=True)
+    if check and changes:
+        raise typer.Exit(UNHEALTHY)
+
+
+@app.command("export")
+def export(where: Target) -> None:
+    """Print the topics, groups' settings, ACLs and quotas of a cluster as a file for `apply`.
+
+    Example: `sprawl-admin export > topics.yaml`
+    """
+    from sprawl.operations.declared.cluster_state import whole_state
+    from sprawl.operations.declared.files import file_of
+
+    state = run(where, whole_state)
+    typer.echo(file_of(state), nl=False)
+    _say_left_out(state.left_out)
+    if state.left_out:
+        raise typer.Exit(PARTIAL)
+
+
+def _files_at(path: str) -> list[str]:
+    """Leaves out hidden directories, such as `.github`, and those of a mounted ConfigMap."""
+    if not Path(path).is_dir():
+        return [path]
+    files = [
+        str(file)
+        for file in sorted(Path(path).rglob("*"))
+        if file.suffix.lower() in (".yaml", ".yml") and not any(part[0] == "." for part in file.relative_to(path).parts)
+    ]
+    return files or fail(f"{path} has no file that ends with .yaml or .yml", USAGE)
+
+
+def _say_left_out(parts: list[str]) -> None:
+    for part in parts:
+        typer.echo(f"left out: {visible(part)}", err=True)
+
+
+def _summary(changes: list[DeclaredChange], *, is_done: bool) -> str:
+    if not changes:
+        return "the cluster is as the files say"
+    if all(change.action == "keep" for change in changes):
+        return "nothing to do without --prune"
+    return "done" if is_done else "nothing was changed; --yes does it"

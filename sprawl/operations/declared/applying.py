@@ -1,0 +1,161 @@
+"""Lets the cluster check each step of a plan, describes the steps, and carries them out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final
+
+from sprawl.config.delays import DELIVER_TO
+from sprawl.contract.topics import DeclaredChange, NewTopic
+from sprawl.operations.acls import Rule, check_meant, create_acls, delete_acls
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.configs import alter_settings
+from sprawl.operations.declared.cluster_state import state_for
+from sprawl.operations.declared.plan import (
+    AclStep,
+    CreateTopicStep,
+    DeleteTopicStep,
+    PartitionsStep,
+    PlanStep,
+    ReplicasStep,
+    SettingsStep,
+    only_removes,
+    steps,
+)
+from sprawl.operations.declared.state import DeclaredKind, DeclaredState, DeclaringFiles, Settings
+from sprawl.operations.errors import CONFLICT, PARTIAL, ClusterRefusedError, NoAnswerError
+from sprawl.operations.partitions import set_replicas
+from sprawl.operations.topics import add_partitions, create_topic, delete_topics, plan_delete, undo_notes
+from sprawl.operations.users import alter_quota
+
+_KEYS_MOVE: Final = (
+    "most keys get another partition: their new records may be read before their old ones, and compaction keeps both"
+)
+_NEEDS_PRUNE: Final = "not in the files; --prune removes it"
+_DELETING_SETTINGS: Final = frozenset({"retention.ms", "retention.bytes", "cleanup.policy"})
+
+
+class FilePlan:
+    """Call `check`, and then `carry_out`."""
+
+    def __init__(self, cluster: ClusterQueries, files: DeclaringFiles, *, prune: bool) -> None:
+        """Without `prune`, the plan removes nothing."""
+        self._cluster = cluster
+        self._files = files
+        self._prune = prune
+        self._present = DeclaredState()
+        self._steps: Sequence[PlanStep] = ()
+
+    async def check(self) -> list[DeclaredChange]:
+        """Returns all differences. Raises `ClusterRefusedError` with each step that the cluster would refuse."""
+        cluster = self._cluster
+        self._present = await cluster.patiently(partial(state_for, cluster, self._files), only_reads=True)
+        self._steps = list(steps(self._files, self._present))
+        changes: list[DeclaredChange] = []
+        refusals: list[ClusterRefusedError] = []
+        for step in self._steps:
+            try:
+                await cluster.patiently(partial(self._take, step, only_check=True), only_reads=True)
+                changes += await self._changes(step)
+            except NoAnswerError:
+                raise
+            except ClusterRefusedError as refusal:
+                refusals.append(ClusterRefusedError(self._placed(step, refusal), refusal.exit_code))
+        if refusals:
+            raise ClusterRefusedError("\n".join([*map(str, refusals), "nothing was changed"]), refusals[0].exit_code)
+        return changes
+
+    async def carry_out(self) -> None:
+        """Stops at the first refusal, because later steps may rely on this one. Raises `ClusterRefusedError`."""
+        for number, step in enumerate(self._steps):
+            try:
+                await self._cluster.patiently(partial(self._take, step, only_check=False))
+            except ClusterRefusedError as refusal:
+                message = f"{self._placed(step, refusal)}; the plan stopped here, and the same command goes on with it"
+                raise ClusterRefusedError(message, PARTIAL if number else refusal.exit_code) from None
+        await self._cluster.patiently(self._confirm, only_reads=True)
+
+    async def _confirm(self) -> None:
+        """Raises a passing `ClusterRefusedError` until the broker shows all changes, so that a check may follow."""
+        for step in steps(self._files, await state_for(self._cluster, self._files)):
+            if self._prune or not only_removes(step):
+                message = f"all steps were accepted, but {step.kind} {step.name} still differs from the files"
+                raise ClusterRefusedError(message, PARTIAL, passing=True)
+
+    def _placed(self, step: PlanStep, refusal: ClusterRefusedError) -> str:
+        place = self._files.places.get((step.kind, step.name))
+        return f"{place}: {refusal}" if place else str(refusal)
+
+    async def _take(self, step: PlanStep, *, only_check: bool) -> None:
+        cluster, name = self._cluster, step.name
+        if only_removes(step) and not self._prune:
+            return
+        match step:
+            case CreateTopicStep(topic=topic) if not (only_check and self._awaits_target(topic.settings)):
+                new = NewTopic(name, topic.partitions or -1, topic.replicas or -1, topic.settings)
+                await create_topic(cluster, new, only_check=only_check)
+            case PartitionsStep(present=present, wanted=wanted):
+                if wanted < present:
+                    reason = f"{name} has {present} partitions, and a topic cannot get fewer: declare {present}"
+                    raise ClusterRefusedError(reason, CONFLICT)
+                await add_partitions(cluster, name, wanted, only_check=only_check)
+            case ReplicasStep():
+                await set_replicas(cluster, name, step.wanted, execute=not only_check)
+            case SettingsStep() if not (only_check and self._awaits_target(step.changed)):
+                await self._alter(step, only_check=only_check)
+            case AclStep(entry=entry, is_wanted=True):
+                check_meant(entry)
+                if not only_check:
+                    await create_acls(cluster, [Rule.of(entry)])
+            case AclStep(entry=entry) if not only_check:
+                await delete_acls(cluster, [Rule.of(entry)], execute=True)
+            case DeleteTopicStep() if not only_check:
+                await delete_topics(cluster, [name])
+
+    def _awaits_target(self, settings: Settings) -> bool:
+        """Returns True for a delay topic that the cluster can check only once the plan has created its target."""
+        target = settings.get(DELIVER_TO)
+        return target in self._files.topics and target not in self._present.topics
+
+    async def _alter(self, step: SettingsStep, *, only_check: bool) -> None:
+        changes: dict[str, str | None] = {**step.changed, **dict.fromkeys(step.removed if self._prune else ())}
+        if step.kind is DeclaredKind.QUOTA:
+            quota = self._files.quotas.get(step.name) or self._present.quotas[step.name]
+            limits = {key: None if text is None else float(text) for key, text in changes.items()}
+            await alter_quota(self._cluster, quota.clients, limits, only_check=only_check)
+        else:
+            await alter_settings(self._cluster, step.kind, step.name, changes, only_check=only_check)
+
+    async def _changes(self, step: PlanStep) -> list[DeclaredChange]:
+        change = partial(DeclaredChange, step.name, step.kind)
+        match step:
+            case CreateTopicStep(topic=topic):
+                named = {"partitions": topic.partitions, "replicas": topic.replicas, **topic.settings}
+                wanted = " ".join(f"{key}={value}" for key, value in named.items() if value is not None)
+                return [change("create", wanted=wanted or None)]
+            case PartitionsStep():
+                return [change("alter", "partitions", str(step.present), str(step.wanted), _KEYS_MOVE)]
+            case ReplicasStep():
+                note = "`sprawl-admin partition moves` shows the progress"
+                return [change("alter", "replicas", str(step.present or "mixed"), str(step.wanted), note)]
+            case SettingsStep():
+                return list(self._setting_changes(step))
+            case AclStep(is_wanted=True):
+                return [change("create")]
+            case DeleteTopicStep() if self._prune:
+                (deletion,) = await plan_delete(self._cluster, [step.name])
+                records = f"{'at least ' if deletion.without_leader else ''}{deletion.records} records"
+                return [change("delete", present=records, note="; ".join(await undo_notes(self._cluster, [step.name])))]
+        return [change("delete") if self._prune else change("keep", note=_NEEDS_PRUNE)]
+
+    def _setting_changes(self, step: SettingsStep) -> Iterator[DeclaredChange]:
+        change = partial(DeclaredChange, step.name, step.kind)
+        for key in (*step.changed, *step.removed):
+            note = "this setting decides which records are deleted" if key in _DELETING_SETTINGS else None
+            if key in step.changed:
+                yield change("alter", key, step.present.get(key), step.changed[key], note)
+            elif self._prune:
+                yield change("delete", key, step.present[key], note=note)
+            else:
+                yield change("keep", key, step.present[key], note=_NEEDS_PRUNE)

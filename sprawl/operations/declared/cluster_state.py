@@ -1,0 +1,95 @@
+"""Reads the declarable state of any Kafka cluster."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from sprawl.operations.acls import EVERYTHING, Rule, entries
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.configs import configured_names, own_settings
+from sprawl.operations.declared.state import DeclaredKind, DeclaredQuota, DeclaredState, DeclaredTopic, DeclaringFiles
+from sprawl.operations.errors import DENIED, ClusterRefusedError, must_succeed
+from sprawl.operations.layout import layout
+from sprawl.operations.offsets import Partition
+from sprawl.operations.users import described_quotas, quota_name
+from sprawl_protocol.errors import ErrorCode
+from sprawl_protocol.messages import ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse
+
+_OF_LINKS: Final = "sprawl.link"
+"""Prefix of the settings that links keep for themselves."""
+
+
+async def state_for(cluster: ClusterQueries, files: DeclaringFiles) -> DeclaredState:
+    """Reads only what the files concern, so that their owner needs no further rights. Raises `ClusterRefusedError`."""
+    state = DeclaredState()
+    state.topics = await _topics(cluster, lambda name: name in files.topics or files.claims(DeclaredKind.TOPIC, name))
+    listed = await configured_names(cluster, "group") if DeclaredKind.GROUP in files.claimed else []
+    claimed = [name for name in listed if files.claims(DeclaredKind.GROUP, name)]
+    state.groups = dict(await own_settings(cluster, "group", [*files.groups, *claimed]))
+    if files.concerns(DeclaredKind.ACL):
+        state.acls = await entries(cluster, [Rule(EVERYTHING)])
+    if files.concerns(DeclaredKind.QUOTA):
+        state.quotas = await _quotas(cluster)
+    return state
+
+
+async def whole_state(cluster: ClusterQueries) -> DeclaredState:
+    """Reads all topics that the user sees. `left_out` names the other kinds that the user may not read."""
+    state = DeclaredState(await _topics(cluster, lambda name: True))
+    with _optional(state, "settings of groups"):
+        groups = await own_settings(cluster, "group", await configured_names(cluster, "group"))
+        state.groups = {name: settings for name, settings in groups.items() if settings}
+    with _optional(state, "ACLs"):
+        state.acls = await entries(cluster, [Rule(EVERYTHING)])
+    with _optional(state, "quotas"):
+        state.quotas = await _quotas(cluster)
+    return state
+
+
+@contextmanager
+def _optional(state: DeclaredState, part: str) -> Iterator[None]:
+    try:
+        yield
+    except ClusterRefusedError as refusal:
+        if refusal.exit_code == DENIED or refusal.code is ErrorCode.UNSUPPORTED_VERSION:
+            state.left_out.append(f"{part} ({refusal})")
+        elif refusal.code is not ErrorCode.SECURITY_DISABLED:  # a cluster without an authorizer has no ACLs
+            raise
+
+
+async def _topics(cluster: ClusterQueries, is_wanted: Callable[[str], bool]) -> dict[str, DeclaredTopic]:
+    placed = [place for place in await layout(cluster) if not place.internal and is_wanted(place.topic)]
+    moving = await _replicas_after_moves(cluster)
+    replicas: defaultdict[str, list[int]] = defaultdict(list)
+    for place in placed:
+        replicas[place.topic].append(moving.get((place.topic, place.partition), len(place.replicas)))
+    return {
+        name: DeclaredTopic(
+            partitions=len(replicas[name]),
+            replicas=replicas[name][0] if len(set(replicas[name])) == 1 else None,
+            settings={key: text for key, text in settings.items() if not key.startswith(_OF_LINKS)},
+        )
+        for name, settings in (await own_settings(cluster, "topic", replicas)).items()
+    }
+
+
+async def _replicas_after_moves(cluster: ClusterQueries) -> dict[Partition, int]:
+    """A moving partition lists both its old and its new replicas. A user who may not see moves cannot start one."""
+    request = ListPartitionReassignmentsRequest(topics=None, timeout_ms=cluster.timeout_ms)
+    answer = await cluster.ask(request, ListPartitionReassignmentsResponse)
+    if answer.error_code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
+        must_succeed("moves of partitions", answer)
+    return {
+        (topic.name, move.partition_index): len(move.replicas) - len(move.removing_replicas)
+        for topic in answer.topics
+        for move in topic.partitions
+    }
+
+
+async def _quotas(cluster: ClusterQueries) -> dict[str, DeclaredQuota]:
+    return {
+        quota_name(clients): DeclaredQuota(clients, limits) for clients, limits in await described_quotas(cluster, {})
+    }
