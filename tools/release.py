@@ -9,12 +9,15 @@ from __future__ import annotations
 import hashlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
 import tarfile
 import tempfile
 import venv
+from collections.abc import Iterable
+from importlib.metadata import PackageMetadata, distributions
 from pathlib import Path
 from typing import Any, Final
 
@@ -26,6 +29,30 @@ _TOP: Final = Path(__file__).parents[1]
 _EXTRAS: Final = "azure,gcs,otel,sql"
 VENDORED: Final = {"preact": ("11.3", "MIT"), "htm": ("3.1", "Apache-2.0"), "uplot": ("1.6.32", "MIT")}
 """Version and licence of the libraries in `sprawl/console/static/vendor`."""
+
+
+_PERMISSIVE: Final = frozenset(
+    {
+        *(
+            "0BSD",
+            "Apache-2.0",
+            "BSD-2-Clause",
+            "BSD-3-Clause",
+            "CC0-1.0",
+            "CNRI-Python",
+            "ISC",
+            "MIT",
+            "MIT-0",
+            "PSF-2.0",
+            "Zlib",
+        ),
+        *("Apache Software License", "BSD", "BSD License", "ISC License (ISCL)", "MIT License", "Public Domain"),
+        "Python Software Foundation License",
+    }
+)
+"""Licences that any library may have, as SPDX and as PyPI's classifiers name them."""
+COPYLEFT: Final = {"crc32c": "LGPL", "certifi": "MPL"}
+"""Libraries with another licence. docs/packaging.md names each of them."""
 
 
 def _run(*command: str | Path, cwd: Path = _TOP) -> str:
@@ -93,6 +120,20 @@ def with_vendored(components: dict[str, Any]) -> dict[str, Any]:
     return components
 
 
+def unlisted_licences(libraries: Iterable[PackageMetadata]) -> list[str]:
+    """Returns each library whose licence is unknown, or not on the lists."""
+    unlisted = []
+    for library in libraries:
+        classifiers = [line for line in library.get_all("Classifier", []) if line.startswith("License ::")]
+        classified = " AND ".join(line.rpartition(" :: ")[2] for line in classifiers)
+        licence = library.get("License-Expression") or classified or library.get("License") or "none"
+        name = library["Name"]
+        is_named = name in COPYLEFT and COPYLEFT[name] in licence
+        if not is_named and not _PERMISSIVE.issuperset(re.split(" AND | OR ", licence)):
+            unlisted.append(f"{name}: {licence[:80]}")
+    return unlisted
+
+
 def write_checksums(out: Path) -> None:
     lines = [f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.name}\n" for path in sorted(out.iterdir())]
     (out / "SHA256SUMS").write_text("".join(lines))
@@ -107,6 +148,9 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as scratch:
         home = Path(scratch)
         _install(wheel, home)
+        installed = distributions(path=list(map(str, home.glob("lib/*/site-packages"))))
+        if unlisted := unlisted_licences(library.metadata for library in installed):
+            raise SystemExit(f"Check these licences, and list them in tools/release.py: {'; '.join(unlisted)}")
         _try_main_job(home)
         listed = _run(sys.executable, "-m", "cyclonedx_py", "environment", "--output-reproducible", home)
     (out / f"sprawl-{__version__}.cdx.json").write_text(json.dumps(with_vendored(json.loads(listed)), indent=1) + "\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from importlib.metadata import files
 from pathlib import Path
 from typing import Any
 
@@ -26,5 +27,8 @@ class CompilingHook(BuildHookInterface):
             return
         for extension in sorted(Path(build).rglob("*.so")):
             build_data["force_include"][str(extension)] = extension.relative_to(build).as_posix()
+        # The extension modules contain mypyc's runtime.
+        (notice,) = [file for file in files("mypy") or () if file.match("*.dist-info/licenses/LICENSE")]
+        build_data["extra_metadata"][str(notice.locate())] = "mypyc.LICENSE"
         build_data["pure_python"] = False
         build_data["infer_tag"] = True

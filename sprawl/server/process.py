@@ -31,6 +31,7 @@ from sprawl.reporting import logs
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.service_manager import HealthStatus, ServiceManager, watchdog_seconds
 from sprawl.runtime import Clock, Runtime, collector
+from sprawl.runtime.build import IS_COMPILED
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real import run as run_on_loop
@@ -74,6 +75,8 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
         log.warning("%s", pitfall)
     if config.exposed:
         log.warning(_BANNER, "; ".join(config.exposed))
+    if not IS_COMPILED:
+        log.info("this build is not compiled, so small batches take more CPU time: install a compiled wheel")
     try:
         if must_join(config):
             from sprawl.server.joining import join  # only the first start needs it

@@ -2,13 +2,14 @@ import hashlib
 import subprocess
 import sys
 import tomllib
+from email import message_from_string
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tools.release import VENDORED, with_vendored, write_checksums
+from tools.release import COPYLEFT, VENDORED, unlisted_licences, with_vendored, write_checksums
 from tools.trial import stored_trials
 
 TOP = Path(__file__).parents[2]
@@ -53,3 +54,23 @@ def test_a_failed_trial_replaces_its_last_success(tmp_path):
         assert subprocess.run(command, cwd=TOP, capture_output=True).returncode == code
         trial = stored_trials(results)["Worlds"]
         assert (trial.passed, trial.summary) == (not code, f"{code} failed")
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_listed"),
+    [
+        ("Name: a\nLicense-Expression: MIT OR Apache-2.0", True),
+        ("Name: a\nClassifier: License :: OSI Approved :: BSD License", True),
+        ("Name: crc32c\nLicense: LGPL-2.1-or-later", True),
+        ("Name: a\nLicense: LGPL-2.1-or-later", False),
+        ("Name: a\nLicense-Expression: MIT AND GPL-3.0", False),
+        ("Name: a", False),
+    ],
+)
+def test_a_release_takes_only_listed_licences(fields, is_listed):
+    assert (unlisted_licences([message_from_string(fields)]) == []) == is_listed
+
+
+def test_the_manual_names_each_copyleft_library():
+    page = (TOP / "docs/packaging.md").read_text()
+    assert [name for name, licence in COPYLEFT.items() if f"`{name}` ({licence}" not in page] == []
