@@ -304,6 +304,25 @@ def test_every_view_fits(page: Browser, pretended: tuple[str, PretendedCluster],
         page.resize(1280, 860)
 
 
+def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
+    cluster = PretendedCluster()
+    cluster.topics[0]["name"] = "a-long-name." * 20
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/topics")
+        page.shows("a-long-name.")
+        assert page.run("const box = document.querySelector('.scroll'); return box.scrollWidth - box.clientWidth") == 0
+
+
+def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser) -> None:
+    cluster = PretendedCluster()
+    state = {**cluster.ask("/v1/balancer"), "plan": None, "worst": None, "held": ""}
+    cluster.answers["/v1/balancer"] = lambda: state
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/balancer")
+        page.shows("Loads are not known yet")
+        assert "spread well" not in page.text()
+
+
 def test_console_escapes_html_and_direction_marks_in_names(page: Browser) -> None:
     cluster, name = PretendedCluster(), f"{HOSTILE}/\u202e?#"
     cluster.answers["/v1/groups"] = lambda: [{"id": name, "state": "Stable", "type": "classic", "protocol_type": "x"}]

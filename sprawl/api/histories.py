@@ -32,7 +32,7 @@ class HistoryRoutes(HttpRoutes):
         for number, time in enumerate(times[1:]):
             known = [rates for answer in answers.by_node.values() if (rates := answer[number]) is not None]
             points.append(TrafficPoint(time, *(round(sum(column) * 1000, 1) for column in zip(*known, strict=True))))
-        return ClusterTraffic(points, answers.silent)
+        return ClusterTraffic(points, sorted(self._cluster.services.image().brokers.keys() - answers.by_node.keys()))
 
     @route("GET", "/v1/lags")
     async def list_lags(self, call: ApiCall) -> list[TotalLag]:

@@ -76,13 +76,14 @@ class TrafficPoint(Struct):
 
 class ClusterTraffic(Struct):
     points: list[TrafficPoint]
-    missing: Annotated[list[int], "Active nodes that did not answer: their traffic is not in it."]
+    missing: Annotated[list[int], "Nodes that are down or did not answer: their traffic is not in it."]
 
 
 class DiskFigures(Struct, kw_only=True):
     unknown: WhyUnknown = None
     path: Annotated[str | None, "The data directory."] = None
     used_bytes: Annotated[int | None, "Of the whole disk, which other nodes and programs may share."] = None
+    log_bytes: Annotated[int | None, "The part of `used_bytes` that this node's partitions take."] = None
     free_bytes: int | None = None
     fills: Annotated[bool | None, "True if the free space shrinks. Null in the first three hours of the node."] = None
     days_until_full: Annotated[float | None, "At the rate of the last hours; null unless `fills` is true."] = None

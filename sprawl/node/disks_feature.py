@@ -27,6 +27,7 @@ from sprawl.quorum.addresses import host_label
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.slow_disks import may_step_aside, note_slow, noted_slow, stepped_aside
 from sprawl.reporting.slow_disk import SlowDisk
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl_protocol.errors import ApiError
 
@@ -89,12 +90,13 @@ class DisksFeature(NodeFeature):
         days = self.days_until_full()
         fills = None if days is None else math.isfinite(days)
         try:
-            total, free = files.total_bytes(logs.directory), 0 if logs.full else files.free_bytes(logs.directory)
+            used, free = files.used_bytes(logs.directory), 0 if logs.full else files.free_bytes(logs.directory)
         except OSError as problem:
             return DiskFigures(unknown=f"cannot read the size of its disk: {problem}")
         return DiskFigures(
             path=files.absolute(logs.directory),
-            used_bytes=total - free,
+            used_bytes=used,
+            log_bytes=sum([replica.size_bytes async for replica in in_turns(logs.logs)]),
             free_bytes=free,
             fills=fills,
             days_until_full=days if fills else None,

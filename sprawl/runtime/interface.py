@@ -196,6 +196,9 @@ class FileSystem(Protocol):
     def total_bytes(self, path: str) -> int:
         """The size of the volume that `path` is on."""
 
+    def used_bytes(self, path: str) -> int:
+        """Returns the used space of the volume as `df` does. Reserved blocks are neither used nor free."""
+
     def modified_ms(self, path: str) -> int: ...
 
     def identity(self, path: str) -> str:

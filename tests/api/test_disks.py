@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from dataclasses import replace
 
 import pytest
@@ -14,6 +15,7 @@ from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.facts import VoterLag
 from sprawl.reporting.disk_filling import DAY
 from sprawl.reporting.slow_disk import SlowDisk
+from sprawl.runtime.real import RealRuntime
 from tests.alerts.staged import holding
 from tests.api.asked import asked
 from tests.operations.test_incidents import facts
@@ -30,7 +32,7 @@ async def test_node_describes_its_disk(tmp_path):
         )
         assert disk["path"].startswith(str(tmp_path))
         metrics = api.world.values()
-        assert disk["used_bytes"] + disk["free_bytes"] == metrics["sprawl_disk_total_bytes"]
+        assert 0 < disk["log_bytes"] < disk["used_bytes"] < metrics["sprawl_disk_total_bytes"]
         assert disk["sync_ms"] > 0 < metrics["sprawl_disk_sync_seconds"]
 
 
@@ -57,3 +59,9 @@ def test_alert_and_doctor_name_the_slow_disk_beside_the_others():
     assert (findings["disk"].level, findings["disk"].title) == (Level.WARNING, "broker 3: /data")
     assert all(time in findings["disk"].cause for time in ("412 ms", "2.0 ms", "11 ms", "405 ms"))
     assert findings["under-replicated"].caused_by == findings["controller"].caused_by == (findings["disk"].id,)
+
+
+def test_reserved_blocks_do_not_count_as_used(monkeypatch):
+    blocks, free, available = 100, 70, 50
+    monkeypatch.setattr(os, "statvfs", lambda _: os.statvfs_result((1, 1, blocks, free, available, 0, 0, 0, 0, 0)))
+    assert RealRuntime().files.used_bytes("/") == 30

@@ -155,6 +155,7 @@ class PretendedCluster:
                 "stepped_aside": load["node"] == 3,
                 "path": "/var/lib/sprawl",
                 "used_bytes": 310_000_000_000,
+                "log_bytes": 280_000_000_000,
                 "free_bytes": 190_000_000_000,
                 "fills": load["node"] != 2,
                 "days_until_full": None if load["node"] == 2 else 41.0,

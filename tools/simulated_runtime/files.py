@@ -234,6 +234,9 @@ class SimulatedFileSystem:
     def total_bytes(self, path: str) -> int:
         return self._disk().capacity
 
+    def used_bytes(self, path: str) -> int:
+        return self.total_bytes(path) - self.free_bytes(path)
+
     def modified_ms(self, path: str) -> int:
         return self._disk().names.get(path).modified_ms
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from asyncio.tasks import sleep
 from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
@@ -171,16 +171,17 @@ class Rates:
             )
         self._ends, self._at = ends, now
 
-    def whole(self) -> tuple[float, ...]:
-        """Returns the rates of all partitions together, the latest last."""
-        return tuple(sum(one.values()) for one in self._moving)
+    def whole(self, without: Container[str] = ()) -> tuple[float, ...]:
+        """Returns the rates of all topics together but those in `without`, the latest last."""
+        return tuple(sum(rate for part, rate in rates.items() if part[0] not in without) for rates in self._moving)
 
     def latest(self) -> Mapping[Partition, float]:
         """Returns the latest rates of partitions that grew."""
         return self._moving[-1] if self._moving else {}
 
-    def hottest(self, most: int) -> list[tuple[Partition, float]]:
-        return sorted(self.latest().items(), key=lambda one: (-one[1], one[0]))[:most]
+    def hottest(self, most: int, without: Container[str] = ()) -> list[tuple[Partition, float]]:
+        rates = [(part, rate) for part, rate in self.latest().items() if part[0] not in without]
+        return sorted(rates, key=lambda one: (-one[1], one[0]))[:most]
 
     def of(self, part: Partition) -> tuple[float, ...]:
         return tuple(one.get(part, 0.0) for one in self._moving)

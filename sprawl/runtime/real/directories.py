@@ -83,6 +83,10 @@ class RealFileSystem:
         status = os.statvfs(path)
         return status.f_blocks * status.f_frsize
 
+    def used_bytes(self, path: str) -> int:
+        status = os.statvfs(path)
+        return (status.f_blocks - status.f_bfree) * status.f_frsize
+
     def modified_ms(self, path: str) -> int:
         return Path(path).stat().st_mtime_ns // 1_000_000
 

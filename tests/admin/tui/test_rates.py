@@ -17,6 +17,7 @@ def test_rates_are_what_logs_grew_by_in_a_second() -> None:
     assert rates.hottest(5) == [(("a", 0), 100.0), (("a", 1), 5.0)], "what is new has not grown yet"
     rates.take(13.0, {("a", 0): 300, ("a", 1): 4, ("b", 0): 5_001})
     assert rates.hottest(5) == [(("b", 0), 1.0)]
+    assert (rates.hottest(5, without={"b"}), rates.whole(without={"b"})[-1]) == ([], 0)
     assert rates.whole() == (105.0, 1.0)
     assert rates.of(("a", 0)) == (100.0, 0.0)
 

@@ -38,11 +38,12 @@ class PulseView(View):
         placed, _, cluster, alerts = await asyncio.gather(
             access.layout(), access.ends(), describe_cluster(access.session), _alerts(access)
         )
-        whole = rates.whole()
+        internal = {place.topic for place in placed if place.internal}
+        whole = rates.whole(without=internal)
         now = whole[-1] if whole else 0.0
         self.empty = "no incoming records at the moment" if whole else "measuring: the first rates follow in a moment"
         led_by, rows = leaders(placed), []
-        for part, rate in rates.hottest(_HOTTEST):
+        for part, rate in rates.hottest(_HOTTEST, without=internal):
             name, share = f"{part[0]}-{part[1]}", f"{100 * rate / now:.0f} %"
             rows.append(Row(name, (name, str(led_by.get(part, "-")), rate, share, spark(rates.of(part), 30))))
         notes = (_health(placed, cluster.controller, len(cluster.brokers)), alerts)

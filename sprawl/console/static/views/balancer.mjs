@@ -11,6 +11,7 @@ import { Table } from "../table.mjs";
 import { count, percent, plural, rate, time, visible } from "../text.mjs";
 
 const MINUTE = 60_000;
+const TOO_FULL = 0.85;
 
 const MOVES = [
   {
@@ -79,6 +80,13 @@ function Forecast() {
   <//>`;
 }
 
+function NoPlan({ state }) {
+  if (state.held) return html`<${Empty} title="Moves are held back">${visible(state.held)}<//>`;
+  if (state.worst === null) return html`<${Empty} title="Loads are not known yet">The controller first measures them for some minutes.<//>`;
+  if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be too full. Add brokers, or partitions to the busiest topics.<//>`;
+  return html`<${Empty} title="Nothing needs to move">Loads are spread well enough, now and in the next half hour.<//>`;
+}
+
 export function Balancer() {
   const live = useLive("/v1/balancer", 10);
   const history = useLive("/v1/balancer/history?limit=50", 30);
@@ -99,7 +107,7 @@ export function Balancer() {
     <${Loaded} live=${live} what="the balancer">
       ${() => html`<${Facts}>
           <${Fact} label="Mode">${state.paused ? "paused" : state.mode}<//>
-          <${Fact} label="Forecast peak load" tone=${state.worst > 0.85 ? "bad" : ""}>${percent(state.worst)}<//>
+          <${Fact} label="Forecast peak load" tone=${state.worst > TOO_FULL ? "bad" : ""}>${percent(state.worst)}<//>
           <${Fact} label="Forecast by">${state.foreseen_by ?? "–"}<//>
           <${Fact} label="Last checked">${state.looked_at === null ? "–" : time(state.looked_at)}<//>
         <//>
@@ -107,9 +115,7 @@ export function Balancer() {
           ${plan
             ? html`<${Table} columns=${MOVES} rows=${plan.moves} label="Planned moves" />
                 <p class="below"><button class="primary" ...${allowed} onClick=${() => setDialog("approve")}>Carry out the plan</button></p>`
-            : state.looked_at === null
-              ? html`<${Empty} title="Not checked yet">${visible(state.held) || "The controller first measures loads for some minutes."}<//>`
-              : html`<${Empty} title="Nothing needs to move">${visible(state.held) || "Loads are spread well enough, now and in the next half hour."}<//>`}
+            : html`<${NoPlan} state=${state} />`}
         <//>
         ${state.nodes.length > 0 && html`<${Nodes} nodes=${state.nodes} />`}
         ${state.size && html`<${Size} size=${state.size} now=${state.looked_at ?? Date.now()} />`}`}

@@ -30,6 +30,7 @@ const COLUMNS = [
   { title: "Broker", by: (row) => row.node, of: (row) => html`<a href=${`#/brokers/${row.node}`}>${row.node}</a>` },
   { title: "Directory", kind: "wide", by: (row) => row.path ?? "", of: (row) => (row.path === null ? "–" : html`<${Name}>${row.path}<//>`) },
   { title: "Used", kind: "number wide", by: (row) => row.used_bytes, of: (row) => bytes(row.used_bytes) },
+  { title: "By its partitions", kind: "number wide", by: (row) => row.log_bytes, of: (row) => bytes(row.log_bytes) },
   { title: "Free", kind: "number", by: (row) => row.free_bytes, of: (row) => bytes(row.free_bytes) },
   { title: "Full in", kind: "number", by: (row) => row.days_until_full ?? Infinity, of: (row) => html`<${FullIn} disk=${row} />` },
   { title: "Sync", kind: "number", by: (row) => row.sync_ms, of: (row) => html`<${Sync} disk=${row} />` },
