@@ -30,6 +30,15 @@ class VerdictKind(StrEnum):
     ABOUT_TO_LOSE = "about-to-lose"
     LOST = "lost"
     SKIPPED = "skipped"
+    STOPPED = "stopped"
+    DENIED = "denied"
+    THROTTLED = "throttled"
+    COMMITS_REFUSED = "commits-refused"
+    SESSION_EXPIRED = "session-expired"
+    FENCED = "fenced"
+    RETRYING = "retrying"
+    RECORDS_DROPPED = "records-dropped"
+    BROKER_OVERLOADED = "broker-overloaded"
 
     @classmethod
     def _missing_(cls, value: object) -> VerdictKind:
@@ -43,6 +52,49 @@ class MarkerRange(Struct, frozen=True):
     partition: int
     committed: int
     until: Annotated[int, "The offset behind them."]
+
+
+class SuspectOffsets(Struct, frozen=True):
+    """Offsets among which a record may make the consumer fail."""
+
+    partition: int
+    first: int
+    last: int
+
+
+class VerdictCause(Struct, frozen=True):
+    """One reason for which a group is behind."""
+
+    kind: VerdictKind
+    cause: Annotated[str, "The evidence, as a sentence without its subject, the group."] = field(name="message")
+    step: str | None = field(name="remedy", default=None)
+    command: Annotated[str | None, "The command of a guess never drops records."] = None
+    is_guess: Annotated[bool, "True if the broker infers the cause from a pattern that has other causes, too."] = False
+    offsets: tuple[SuspectOffsets, ...] = ()
+
+
+class MemberChangeKind(StrEnum):
+    JOINED = "joined"
+    LEFT = "left"
+    """The member has left in order."""
+    TIMED_OUT = "timed-out"
+    """The coordinator has removed the member, as after a crash."""
+    STOPPED_POLLING = "stopped-polling"
+    UNKNOWN = "unknown"
+
+    @classmethod
+    def _missing_(cls, value: object) -> MemberChangeKind:
+        """Accepts the kinds of later releases."""
+        return cls.UNKNOWN
+
+
+class MemberChange(Struct, frozen=True):
+    """A join or a departure of a member."""
+
+    kind: MemberChangeKind
+    at: Annotated[int, "Milliseconds since 1970."]
+    client: Annotated[str, "Empty if it is not known, as is `host`."] = ""
+    host: str = ""
 
 
 class Verdict(Diagnosis, frozen=True, kw_only=True):
@@ -62,6 +114,11 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     )
     done_in_seconds: Annotated[float | None, "Time until the group has caught up; null: it does not catch up."] = None
     markers: Annotated[tuple[MarkerRange, ...], "Transaction markers behind a committed offset. They are no lag."] = ()
+    causes: Annotated[tuple[VerdictCause, ...], "All causes of the delay, facts first. `message` has them, too."] = ()
+    delay_seconds: Annotated[float, "`behind_seconds` without the time before the group began or was moved back."] = 0.0
+    limit_seconds: Annotated[float | None, "A longer delay is a warning; null: no delay is."] = None
+    by_fetches: Annotated[bool, "True if the group is judged by its fetch positions, not by its commits."] = False
+    last_departure: Annotated[MemberChange | None, "Set while no consumer reads the topic."] = None
 
     @property
     def full_cause(self) -> str:
