@@ -8,6 +8,7 @@ from typing import Annotated, Final
 from msgspec import Struct, field
 
 from sprawl.contract.calls import NodeCall
+from sprawl.contract.cures import Cure
 from sprawl.contract.diagnosis import Diagnosis, Level
 
 
@@ -109,9 +110,8 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     key: Annotated[str | None, "The hot key; null: none, or hidden. Bytes that are no UTF-8 are `\\xff`."] = None
     transactional_id: Annotated[str | None, "The transaction that the group waits for; null: none, or hidden."] = None
     behind_seconds: Annotated[float, "Age of the oldest unread record; 0 if the group is not behind."] = 0.0
-    loses_in_seconds: Annotated[float | None, "Time until retention deletes an unread record; null: not foreseen."] = (
-        None
-    )
+    loses_in_seconds: Annotated[float | None, "Least time until the group loses a record; null: not foreseen."] = None
+    cures: Annotated[tuple[Cure, ...], "Bodies for `POST /v1/groups/{group}/cures`."] = ()
     done_in_seconds: Annotated[float | None, "Time until the group has caught up; null: it does not catch up."] = None
     markers: Annotated[tuple[MarkerRange, ...], "Transaction markers behind a committed offset. They are no lag."] = ()
     causes: Annotated[tuple[VerdictCause, ...], "All causes of the delay, facts first. `message` has them, too."] = ()
