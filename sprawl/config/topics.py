@@ -45,6 +45,9 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
 
+WAIT_FREE_PART: Final = 0.10
+"""Free part of the disk below which retention waits for no group."""
+WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
@@ -239,7 +242,7 @@ class TopicConfig(_Derives):
     sprawl_retention_wait_groups: tuple[str, ...] = setting(
         LIST,
         (),
-        "Consumer groups that retention waits for: it deletes no record that one of them has not read, unless "
+        "Consumer groups whose offsets do not expire, and whose unread records and tombstones stay, unless "
         "`sprawl.retention.wait.bytes` is exceeded or less than 10 % of the disk is free.",
     )
     sprawl_retention_wait_bytes: int = setting(

@@ -34,6 +34,28 @@ class RetentionFacts:
 
 
 @dataclass(frozen=True, slots=True)
+class TombstoneSpan:
+    """Neighbouring tombstones that compaction has seen."""
+
+    last_offset: int
+    dated_ms: int
+    """Time by which the older records of their keys were removed. A reader that began later does not need them."""
+    horizon_ms: int
+    """Time from which compaction may remove the first of them."""
+    is_removed: bool
+
+
+@dataclass(frozen=True, slots=True)
+class TombstoneFacts:
+    """The tombstones of a compacted partition from one offset on."""
+
+    spans: tuple[TombstoneSpan, ...]
+    retention_ms: int
+    are_kept: bool
+    """True if compaction waits for a group that has read none of them."""
+
+
+@dataclass(frozen=True, slots=True)
 class ReaderReset:
     """A consumer asked for a deleted offset, and went on at the oldest record or at the end."""
 
@@ -88,6 +110,7 @@ class UnreadFacts:
     resets: tuple[ReaderReset, ...] = ()
     starts: int = 0
     """Connections that have begun to fetch at this offset."""
+    tombstones: TombstoneFacts | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -327,6 +327,9 @@ class GroupCoordinatorShard:
         commit = self._shard.offsets(group_id).get(at.topic, at.partition)
         return None if commit is None else commit.offset
 
+    def expiries(self, group_id: str) -> Iterator[tuple[TopicNamePartition, int]]:
+        return self._shard.expiries(group_id, self._settings.offsets_retention_ms, self._image())
+
     def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
         return self._shard.saved(group_id, SaveReason.SEEK)
 
@@ -447,7 +450,7 @@ class GroupCoordinatorShard:
         def find(group_id: str) -> list[GroupsRecord]:
             now = self._now()
             retention_ms = self._settings.offsets_retention_ms
-            expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS)
+            expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS, self._image())
             if expired:
                 log.info("group %s: %d records expired", group_id, len(expired))
             return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)

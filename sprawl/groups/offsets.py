@@ -100,8 +100,8 @@ class GroupOffsets:
         if not of_topic:
             del self._topics[topic]
 
-    def expired(self, group: ClassicGroup, now_ms: int, retention_ms: int) -> Iterator[TopicNamePartition]:
-        """Yields the partitions whose offsets have expired.
+    def expiries(self, group: ClassicGroup, retention_ms: int) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields the partitions whose offsets expire, each with its time.
 
         Retention counts from the moment an empty group lost its last member. In a stable consumer group it counts from
         each commit, but offsets of subscribed topics never expire. For consumers without a group it counts from each
@@ -115,18 +115,18 @@ class GroupOffsets:
             since = None
         else:
             return iter(())
-        return self.expired_since(since, group.is_subscribed_to, now_ms, retention_ms)
+        return self.expiries_since(since, group.is_subscribed_to, retention_ms)
 
-    def expired_since(
-        self, since: int | None, is_subscribed_to: Callable[[str], bool], now_ms: int, retention_ms: int
-    ) -> Iterator[TopicNamePartition]:
-        """Yields the partitions whose offsets have expired. Retention counts from each commit if `since` is None."""
+    def expiries_since(
+        self, since: int | None, is_subscribed_to: Callable[[str], bool], retention_ms: int
+    ) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields as `expiries`. Retention counts from each commit if `since` is None."""
         for topic, partitions in self._topics.items():
             if not is_subscribed_to(topic):
                 for partition, committed in partitions.items():
                     kept_until = (committed.committed_ms if since is None else since) + retention_ms
-                    if now_ms >= (kept_until if committed.expires_ms is None else committed.expires_ms):
-                        yield TopicNamePartition(topic, partition)
+                    expires_ms = kept_until if committed.expires_ms is None else committed.expires_ms
+                    yield TopicNamePartition(topic, partition), expires_ms
 
 
 NO_PARTITIONS: Final[Set[TopicNamePartition]] = frozenset()

@@ -13,7 +13,8 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.client.topic_client import check
-from sprawl.config.topics import WAIT_GROUPS
+from sprawl.config.definitions import split_list
+from sprawl.config.topics import WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.events.event_log import STOPS_WAITING
 from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.partitions.partition import Partition
@@ -27,11 +28,16 @@ log: Final = logging.getLogger(__name__)
 
 _LOOK_SECONDS: Final = 10.0
 _NAMED_MOST: Final = 10
-_FILLING: Final = 0.10
+_FILLING: Final = WAIT_FREE_PART
 _RELIEVED: Final = 0.15
 """Free parts of the disk at which retention stops waiting, and at which it waits again."""
 
 GroupPositions = Mapping[tuple[UUID, int], int]
+
+
+def is_awaited(image: MetadataImage, topic: str, group: str) -> bool:
+    names = image.config(ConfigKind.TOPIC, topic).get(WAIT_GROUPS)
+    return names is not None and group in split_list(names)
 
 
 class RetentionWaits:

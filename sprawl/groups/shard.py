@@ -28,6 +28,7 @@ from sprawl.groups.rebalance import GroupState
 from sprawl.groups.rebalance_history import RebalanceHistory
 from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, StateRecord, decode, encode
 from sprawl.groups.requests import Instant, StoredGroup
+from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share.group import ShareGroup
@@ -333,24 +334,35 @@ class Shard:
         committing = (group_id for group_id, group in self.groups.items() if not isinstance(group, ShareGroup))
         return iter(dict.fromkeys(chain(committing, self._saved)))
 
-    def expiry_of(self, group_id: str, now: Instant, retention_ms: int, most: int) -> list[GroupsRecord]:
-        """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets.
+    def expiries(
+        self, group_id: str, retention_ms: int, image: MetadataImage
+    ) -> Iterator[tuple[TopicNamePartition, int]]:
+        """Yields the partitions whose offsets expire, each with its time.
 
-        An offset does not expire while an open transaction has another one for its partition. The progress of a delay
-        topic never does, because its records may wait for years.
+        An offset does not expire while an open transaction has another one for its partition, or while its topic waits
+        for the group. The progress of a delay topic never does, because its records may wait for years.
         """
-        offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
-        if group_id.startswith(PROGRESS_GROUP) and len(offsets):
-            return []
-        group = self.groups.get(group_id)
-        if group is None or isinstance(group, ShareGroup):
-            return []
+        group, offsets = self.that_commits(group_id), self.offsets(group_id)
+        if group is None or group_id.startswith(PROGRESS_GROUP):
+            return iter(())
         if isinstance(group, ClassicGroup):
-            found = offsets.expired(group, now.wall_ms, retention_ms)
+            times = offsets.expiries(group, retention_ms)
         else:
-            subscribed = group.state.subscribed_topics()
-            found = offsets.expired_since(None, subscribed.__contains__, now.wall_ms, retention_ms)
-        expired = islice((at for at in found if at not in pending), most)
+            times = offsets.expiries_since(None, group.state.subscribed_topics().__contains__, retention_ms)
+        pending = self.pending_offsets(group_id)
+        waiting = {topic for topic in offsets.topics() if is_awaited(image, topic, group_id)}
+        return ((at, at_ms) for at, at_ms in times if at not in pending and at.topic not in waiting)
+
+    def expiry_of(
+        self, group_id: str, now: Instant, retention_ms: int, most: int, image: MetadataImage
+    ) -> list[GroupsRecord]:
+        """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets."""
+        offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
+        group = self.that_commits(group_id)
+        if group is None:
+            return []
+        times = self.expiries(group_id, retention_ms, image)
+        expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), most)
         records: list[GroupsRecord] = [OffsetRecord(group_id, at.topic, at.partition, None) for at in expired]
         if len(records) == len(offsets) and not pending and group.is_empty and not group.pending_members:
             records.extend(_tombstones(group))

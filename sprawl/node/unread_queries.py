@@ -23,6 +23,7 @@ from sprawl.contract.unread import (
     OpenTransaction,
     ProducersQuery,
     RetentionFacts,
+    TombstoneFacts,
     UnreadFacts,
     UnreadQuery,
     UnreadQuestion,
@@ -34,7 +35,7 @@ from sprawl.reading.budget import ReadBudget
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
-from sprawl.storage.log_retention import wait_of
+from sprawl.storage.log_retention import awaited_from, wait_of
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import Record, headers
@@ -121,6 +122,7 @@ class UnreadQueries:
             open_producer=next((producer for producer, first in islice(open_at.items(), 1) if first == stable), None),
             retention=self._retention(partition, question.offset),
             next_record=next_record,
+            tombstones=_tombstones(partition, question.offset),
             keys=keys,
             resets=partition.readers.resets(),
             starts=partition.readers.starts_at(question.offset),
@@ -152,6 +154,14 @@ class UnreadQueries:
         read = await partition.read(offset, _SAMPLE_BYTES, end, minimum_one=True)
         sample: KeySample = await self._runtime.in_thread(partial(most_frequent_key, b"".join(read.buffers)))
         return sample
+
+
+def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
+    here, config = partition.log, partition.config
+    if not config.compacts:
+        return None
+    spans = tuple(span for span in here.index.tombstones() if offset <= span.last_offset < here.log_end_offset)
+    return TombstoneFacts(spans, config.delete_retention_ms, are_kept=awaited_from(here) <= offset)
 
 
 async def _next_record(partition: Partition, offset: int) -> NextRecord:

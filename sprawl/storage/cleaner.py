@@ -29,7 +29,7 @@ from sprawl.runtime.turns import in_turns
 from sprawl.storage.compaction import BYTES_PER_KEY, Compactor, KeyMap, Rules
 from sprawl.storage.large_batches import InThread, look_inside
 from sprawl.storage.log import Log
-from sprawl.storage.log_retention import WAITS_FOR_TABLE_MS
+from sprawl.storage.log_retention import WAITS_FOR_TABLE_MS, awaited_from
 from sprawl.storage.reading import CutError
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.segment_replacement import Replacement
@@ -234,6 +234,8 @@ class Cleaner:
                 if not await self._compact(log, run, rules, unfinished):
                     return False  # or a later tombstone would go before the records that it is about
             log.index.note_compacted(until)
+            if rules.dated_until:
+                log.index.note_tombstones(rules.tally)
         except (CutError, ValueError):
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
@@ -289,6 +291,7 @@ class Cleaner:
             last_of_producers=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,
+            awaited_from=awaited_from(log),
         )
 
     async def _compact(self, log: Log, run: Sequence[Segment], rules: Rules, unfinished: set[int]) -> bool:

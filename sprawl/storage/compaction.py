@@ -29,10 +29,12 @@ that each transaction there is decided:
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from typing import Final
 
+from sprawl.contract.unread import TombstoneSpan
+from sprawl.storage.tombstones import TombstoneTally
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl_protocol.batches import CODEC_MASK, DELETE_HORIZON, HEADER_SIZE, NO_TIMESTAMP, empty_batch, pack_batch
 from sprawl_protocol.compression import Codec, compress
@@ -110,6 +112,9 @@ class Rules:
     """Newest epochs, by producer id, of producers that only a marker is known of."""
     stable_end: int
     """The last stable offset."""
+    awaited_from: int = INT64_MAX
+    """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
+    tally: TombstoneTally = field(default_factory=TombstoneTally)
 
     def may_expire(self, header: BatchHeader) -> bool:
         """Returns True if the batch's tombstones, or its marker, get a delete horizon and go when it is past."""
@@ -232,7 +237,7 @@ class Compactor:
         return header.producer_id >= 0 and header.last_offset in self._rules.last_of_producers
 
     def compacted(self, batch: memoryview, header: BatchHeader, content: Buffer) -> Buffer | None:
-        """Returns the batch without removed records, or None if none remain. Does not change this object.
+        """Returns the batch without removed records, or None if none remain. Changes only the tally.
 
         `content`: its records, decompressed. Raises `ProtocolError`.
         """
@@ -240,6 +245,7 @@ class Compactor:
         noted = header.base_timestamp if header.has_delete_horizon else None
         horizon, may_go = rules.horizon_of(header), rules.may_expire(header)
         past = may_go and horizon is not None and horizon < rules.now_ms
+        past = past and header.last_offset < rules.awaited_from
         records = bytes(content)
         left: list[bytes] = []
         count, first, newest, has_tombstones = 0, 0, -INT64_MAX, False
@@ -248,6 +254,10 @@ class Compactor:
             kept = rules.newest.newest_of(some.keys, some.offsets, header.base_offset)
             if some.tombstones:
                 tombstones = set(some.tombstones)
+                if may_go and (deletions := tombstones.intersection(kept)):
+                    due_ms = rules.new_horizon if horizon is None else horizon
+                    last_offset = header.base_offset + some.offsets[max(deletions)]
+                    rules.tally.note(TombstoneSpan(last_offset, due_ms - rules.delete_retention_ms, due_ms, past))
                 if past:
                     kept = [at for at in kept if at not in tombstones]
                 else:

@@ -10,6 +10,7 @@ checkpoint on. Keys are the log's id (topic id and partition, 20 bytes), a lette
     s segment              -> size, next offset, largest timestamp and the base offset of the batch that has it
     n segment              -> the same of the file that takes the segment's place: a swap is under way
     d                      -> up to where the log is compacted
+    e                      -> the tombstones that compaction has kept and removed (`TombstoneSpan`)
     a marker's offset      -> an aborted transaction: producer id, first offset, last stable offset
     h                      -> high watermark, and the leader epoch of the record before it
     v                      -> when all closed segments were last found sound, in milliseconds
@@ -30,8 +31,10 @@ from itertools import islice
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.contract.unread import TombstoneSpan
 from sprawl.runtime import KeyValueStore
 from sprawl.storage.segment import Segment
+from sprawl.storage.tombstones import TombstoneTally
 from sprawl.storage.transactions import TransactionIndexEntry
 
 log_ = logging.getLogger(__name__)
@@ -42,6 +45,7 @@ _THREE: Final = struct.Struct(">QQQ")
 _ENTRY: Final = struct.Struct(">Qq")
 _SEGMENT: Final = struct.Struct(">QQqq")
 _ABORTED: Final = struct.Struct(">qqq")
+_TOMBSTONES: Final = struct.Struct(">qqq?")
 _LIMIT: Final = 1 << 63
 _WRITTEN: Final = b"q" + _LONG.pack(_LIMIT - 1)
 """Key of the written checkpoint. `forget_behind` deletes it, also that of releases that do not know it."""
@@ -321,6 +325,13 @@ class LogIndex:
 
     def note_compacted(self, until: int) -> None:
         self._store.write([(self._id + b"d", _LONG.pack(until))])
+
+    def tombstones(self) -> list[TombstoneSpan]:
+        return [TombstoneSpan(*span) for span in _TOMBSTONES.iter_unpack(self._store.get(self._id + b"e") or b"")]
+
+    def note_tombstones(self, tally: TombstoneTally) -> None:
+        spans = b"".join(_TOMBSTONES.pack(*astuple(span)) for span in tally.after(self.tombstones()))
+        self._store.write([(self._id + b"e", spans or None)])
 
     def forget_behind(self, segment: int, offset: int) -> None:
         """Forgets the log from `offset` on, which `segment` holds. The checkpoint stays as it is."""

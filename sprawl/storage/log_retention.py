@@ -18,6 +18,7 @@ from sprawl.runtime import FileSystem
 from sprawl.storage.log import Log
 from sprawl.storage.segment import Segment
 from sprawl_protocol.errors import ApiError
+from sprawl_protocol.primitives import INT64_MAX
 
 log_ = logging.getLogger(__name__)
 
@@ -241,6 +242,12 @@ def wait_of(log: Log) -> GroupWait | None:
     if not log.config.sprawl_retention_wait_groups or log.waits_from is None:
         return None
     return GroupWait(log.waits_from, log.config.sprawl_retention_wait_bytes)
+
+
+def awaited_from(log: Log) -> int:
+    """Returns the offset from which compaction keeps tombstones for the groups that retention waits for."""
+    wait = wait_of(log)
+    return INT64_MAX if wait is None or log.size_bytes > wait.most_bytes else wait.offset
 
 
 def expired(

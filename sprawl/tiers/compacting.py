@@ -39,7 +39,9 @@ from sprawl.storage.compaction import Compactor, KeyMap, Rules
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.large_batches import cost_of
 from sprawl.storage.log import Log
+from sprawl.storage.log_retention import awaited_from
 from sprawl.storage.segment import size_at
+from sprawl.storage.tombstones import TombstoneTally
 from sprawl.storage.transactions import AbortedBatches
 from sprawl.storage.walking import Pace
 from sprawl.tiers.catalog import Catalog, Entry
@@ -73,6 +75,7 @@ class _CompactionRun:
     newest: KeyMap
     unfinished: set[int] = field(default_factory=set)
     """Producers that have a batch left, of a transaction whose marker comes later."""
+    tally: TombstoneTally = field(default_factory=TombstoneTally)
     learning: bool = True
     at: int = 0
     """All segments below are done."""
@@ -167,6 +170,8 @@ class TierCompaction:
             run.learning, run.at = False, 0
             return None
         self._run = None
+        if not partition.log.closed:
+            partition.log.index.note_tombstones(run.tally)
         log.info("%s: compacted the tier up to offset %d", partition, run.until)
         return Compacted(run.until, min(run.dated_until, run.until))
 
@@ -209,6 +214,8 @@ class TierCompaction:
             last_of_producers=partition.log.producers.last_offsets(),
             epochs_without_batches=partition.log.producers.epochs_without_batches(),
             stable_end=partition.last_stable_offset,
+            awaited_from=awaited_from(partition.log),
+            tally=run.tally,
         )
         part, unfinished = _MergedSegments(sources), set(run.unfinished)
         if last is entry and not await self._would_change(run, part, rules, unfinished):

@@ -32,7 +32,7 @@ def group_after(*commands: str) -> ClassicGroup:
 
 
 def expired(offsets: GroupOffsets, group: ClassicGroup, now_ms: int) -> set[str]:
-    return {where.topic for where in offsets.expired(group, now_ms, RETENTION)}
+    return {where.topic for where, at_ms in offsets.expiries(group, RETENTION) if at_ms <= now_ms}
 
 
 def test_without_a_group_each_offset_counts_from_its_commit() -> None:

@@ -16,6 +16,7 @@ from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encod
 from sprawl.groups.requests import Instant, JoinRequest, StoredGroup, StoredMember, Strategy, Ticket
 from sprawl.groups.shard import Shard
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
+from sprawl.quorum.image import MetadataImage
 from tests.groups.settings import DEFAULTS
 
 NOW = Instant(0.0, 1_000)
@@ -126,7 +127,9 @@ def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_me
     shard.groups["busy"].join(Ticket(1), request, NOW)
 
     def expiry(now: Instant, most: int = 10) -> dict[str, list[GroupsRecord]]:
-        found = {group_id: shard.expiry_of(group_id, now, 10_000, most) for group_id in shard.group_ids()}
+        found = {
+            group_id: shard.expiry_of(group_id, now, 10_000, most, MetadataImage("cluster")) for group_id in shard.group_ids()
+        }
         return {group_id: records for group_id, records in found.items() if records}
 
     late = Instant(0.0, 500 + 10_000)

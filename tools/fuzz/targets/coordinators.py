@@ -30,6 +30,7 @@ from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import Shard
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscription import assigned_partitions, topics_of
+from sprawl.quorum.image import MetadataImage
 from sprawl.transactions import records as transaction_records
 from sprawl.transactions.metadata import (
     TransactionMetadata,
@@ -79,7 +80,7 @@ def _read_groups(data: bytes) -> None:
         for key, value in chunk:
             assert group_records.decode(key, value) is not None
     for group_id in shard.group_ids():
-        shard.expiry_of(group_id, _NOW, retention_ms=1, most=100)
+        shard.expiry_of(group_id, _NOW, retention_ms=1, most=100, image=MetadataImage("cluster"))
 
 
 def _read_transactions(data: bytes) -> None:
