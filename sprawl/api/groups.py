@@ -8,6 +8,7 @@ from msgspec import UNSET
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
+from sprawl.contract.cures import CureOptions, CurePlan
 from sprawl.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
 from sprawl.contract.fields import Spec
 from sprawl.contract.groups import (
@@ -30,6 +31,7 @@ from sprawl.contract.groups import (
     SoughtOffset,
 )
 from sprawl.contract.verdicts import Verdict
+from sprawl.operations.cures import cure_group
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
@@ -138,6 +140,15 @@ class GroupRoutes(HttpRoutes):
         if not body.plan:
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
         return [RebalanceMember(member.id, member.client, member.host) for member in concerned]
+
+    @route("POST", "/v1/groups/{group}/cures", problems=(404, 409))
+    async def cure_group(self, call: ApiCall, group: str, body: CureOptions) -> CurePlan:
+        """Plan a cure that a verdict offers, and carry it out. A cure without effect is refused."""
+
+        async def remove(member_id: str) -> None:
+            await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
+
+        return await cure_group(self._cluster.of(call.caller), group, body, remove, execute=not body.plan)
 
     @route("GET", "/v1/groups/{group}/seek", problems=(404,))
     async def describe_last_seek(self, call: ApiCall, group: str) -> list[OffsetBeforeSeek]:

@@ -14,6 +14,7 @@ from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.cures import UnreadWarning
 from sprawl.contract.fields import Spec
 from sprawl.contract.partitions import ReplicaCount, ReplicaPlan
 from sprawl.contract.schemas import SchemaMessage, TopicSchema
@@ -36,6 +37,7 @@ from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.topic_description import describe_partitions, describe_topic
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics
+from sprawl.operations.unread import TopicReaders
 from sprawl.quorum.image import ConfigKind, TopicImage
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.schema_fields import messages_of
@@ -112,6 +114,21 @@ class TopicRoutes(HttpRoutes):
     async def delete_topic(self, call: ApiCall, topic: str) -> None:
         """Delete a topic. It can be undeleted for `sprawl.deleted.topic.retention.ms`."""
         await delete_topics(self._cluster.of(call.caller), [topic])
+
+    @route("GET", "/v1/topics/{topic}/unread", problems=(404,))
+    async def list_unread(
+        self,
+        call: ApiCall,
+        topic: str,
+        setting: Annotated[str, "A new setting as `KEY=VALUE`, or `KEY` for its default.", Spec(maximum=2000)] = "",
+    ) -> list[UnreadWarning]:
+        """Groups that have not read records which deleting the topic, or a new setting, would delete."""
+        self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see the topic
+        readers = TopicReaders(self._cluster.of(call.caller))
+        if not setting:
+            return await readers.before_deletion(topic)
+        key, is_set, value = setting.partition("=")
+        return await readers.before_settings(topic, {key: value if is_set else None})
 
     @route("GET", "/v1/topics/{topic}/partitions", problems=(404,))
     async def list_partitions(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Container, Iterable, Mapping, Sequence
 from typing import Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS
@@ -32,10 +32,12 @@ KINDS: Final = {"topic": 2, "broker": 4, CLIENT_METRICS: 16, "group": 32}
 _SOURCES: Final = SETTING_SOURCES | {3: "all brokers"}
 DEFAULT: Final = 5
 """DescribeConfigs' number for a value that was not set."""
+_OF_TOPIC: Final = 1
 _ALL_BROKERS: Final = _SOURCES[3]
 _UNITS: Final = {"hours": 3_600_000, "minutes": 60_000}
 _SET: Final = 0
 _DELETE: Final = 1
+_APPEND: Final = 2
 _AT_ONCE: Final = 200
 _ITS_OWN: Final = 7
 """Source of a value that a subscription sets itself."""
@@ -85,11 +87,14 @@ async def alter_settings(
     *,
     only_check: bool,
     anywhere: bool = False,
+    append: bool = False,
 ) -> None:
-    """None restores a default. Kafka's brokers change only their own settings; `anywhere` asks any broker."""
+    """Sets values, or with `append` adds them to lists. None restores a default.
+
+    Kafka's brokers change only their own settings; `anywhere` asks any broker."""
     configs = [
         IncrementalAlterConfigsRequestAlterableConfig(
-            name=key, config_operation=_DELETE if value is None else _SET, value=value
+            name=key, config_operation=_DELETE if value is None else _APPEND if append else _SET, value=value
         )
         for key, value in changes.items()
     ]
@@ -124,10 +129,15 @@ async def dead_letter_problem(cluster: ClusterQueries, topic: str) -> str:
     return ""
 
 
-def _default(kind: str, setting: DescribeConfigsResourceResult) -> str | None:
+def value_without_own(setting: DescribeConfigsResourceResult) -> str:
+    """Returns the value that a topic gets from its brokers."""
+    return _default("topic", setting, _SOURCES.keys() - {_OF_TOPIC}) or ""
+
+
+def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Container[int] = (DEFAULT,)) -> str | None:
     """Returns the default value. Brokers leave it out for topics and brokers if it has another name, such as
     `log.retention.hours`."""
-    known_as = next((synonym for synonym in setting.synonyms if synonym.source == DEFAULT), None)
+    known_as = next((synonym for synonym in setting.synonyms if synonym.source in sources), None)
     if known_as is None:
         known = (TOPIC_DEFINITIONS if kind == "topic" else BROKER_DEFINITIONS).get(setting.name)
         return None if known is None else text_of(known.default)

@@ -65,6 +65,8 @@ class Read:
     members: int | None = None
     """None: the group could not be described."""
     assigned: frozenset[Partition] = frozenset()
+    starts: Mapping[Partition, int] = field(default_factory=dict)
+    """Start offsets of a share group; -1 where no member has read."""
 
     def new(self, partitions: Mapping[str, Iterable[int]]) -> set[Partition]:
         """Returns the partitions that the group reads without a commit. `partitions`: those of all topics."""
@@ -139,9 +141,11 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
                 commits[name] = {part: commit.committed_offset for part, commit in some.items()}
         shared = [each.group_id for each in groups if each.group_type.lower() == SHARE]
         left: dict[str, dict[Partition, int | None]] = {}
+        start_offsets: dict[str, dict[Partition, int]] = {}
         for at in range(0, len(shared), _AT_ONCE):
             for name, starts in (await share_offsets(cluster, broker, shared[at : at + _AT_ONCE])).items():
                 left[name] = await share_lags(cluster, name, starts)
+                start_offsets[name] = {part: start.start_offset for part, start in starts.items()}
         busy: defaultdict[str, list[str]] = defaultdict(list)
         for group in groups:
             if group.group_state not in (EMPTY, DEAD):
@@ -171,5 +175,6 @@ async def read_by_groups(cluster: ClusterQueries) -> list[Read]:
                 left.get(name, {}),
                 0 if group.group_state in (EMPTY, DEAD) else sizes.get(name),
                 assigned.get(name, frozenset()),
+                start_offsets.get(name, {}),
             )
     return [reads[name] for name in sorted(reads)]

@@ -27,11 +27,19 @@ _HEADER: Final = "__dlq.errors."
 
 
 async def skip_records(
-    cluster: ClusterQueries, group: str, place: str, count: int, letters: str | None, *, execute: bool
+    cluster: ClusterQueries,
+    group: str,
+    place: str,
+    count: int,
+    letters: str | None,
+    *,
+    execute: bool,
+    offset: int | None = None,
 ) -> list[SkippedRecord]:
     """Returns a row for each of the next `count` records of a group in a partition such as `orders:0`.
 
-    `letters` is the topic for the copies. Raises `ClusterRefusedError`.
+    With an `offset`, the rows end with that record. `letters` is the topic for the copies.
+    Raises `ClusterRefusedError`.
     """
     members = await existing_group(cluster, group)
     if members.type == SHARE:
@@ -44,7 +52,9 @@ async def skip_records(
         raise ClusterRefusedError(f"{group} would read the copies in {letters} again: name another topic", USAGE)
     if letters is not None:
         await leaders_of(cluster, [letters])  # refuses a topic that does not exist
-    records = await _next_records(cluster, group, part, count)
+    records = await _next_records(cluster, group, part, count if offset is None else MOST_SKIPPED)
+    if offset is not None:
+        records = _up_to(offset, records, is_copied=letters is not None)
     if execute:
         if not members.nobody:
             raise ClusterRefusedError(f"group {group} has members: {STOP_FIRST}", CONFLICT)
@@ -68,6 +78,18 @@ async def skip_records(
         )
         for record in records
     ]
+
+
+def _up_to(offset: int, records: list[Record], *, is_copied: bool) -> list[Record]:
+    """A commit passes all earlier records, too. These may be unhandled, so they need copies."""
+    passed = [record for record in records if record.offset <= offset]
+    if not passed or passed[-1].offset != offset:
+        message = f"offset {offset} is none of the group's next records, {records[0].offset} to {records[-1].offset}"
+        raise ClusterRefusedError(message, CONFLICT)
+    if len(passed) > 1 and not is_copied:
+        message = f"the group would also pass {len(passed) - 1} uncommitted records before offset {offset}: "
+        raise ClusterRefusedError(message + "keep copies with --dead-letter-topic", CONFLICT)
+    return passed
 
 
 async def _next_records(cluster: ClusterQueries, group: str, part: Partition, count: int) -> list[Record]:

@@ -12,6 +12,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
+from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.operations.configs import alter_settings, dead_letter_problem, describe_settings
 from sprawl.operations.errors import USAGE
@@ -73,6 +74,8 @@ def config_alter(
     changes.update(settings_in(settings or ()))
     if not changes:
         fail("Nothing to change: add --set KEY=VALUE or --unset KEY.", USAGE)
+    if kind is ResourceKind.TOPIC:
+        warn_of_unread(where, lambda readers: readers.before_settings(name, changes))
     run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run))
     typer.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)

@@ -5,6 +5,7 @@ Consumer groups and share groups take the same commands.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from inspect import cleandoc
@@ -21,6 +22,7 @@ from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
 from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc
+from sprawl.contract.cures import CureKind, CureOptions, CurePlan, SkippedOffsets
 from sprawl.contract.deliveries import PartitionDeliveries, WaitingRecord
 from sprawl.contract.groups import (
     ConsumedPartition,
@@ -31,10 +33,11 @@ from sprawl.contract.groups import (
     SharedPartition,
 )
 from sprawl.contract.partitions import NamedPartition
+from sprawl.operations.cures import until_moving
 from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
 from sprawl.operations.listings import list_groups
-from sprawl.operations.offsets import EARLIEST, LATEST
+from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, targets, undo_seek
 from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 
@@ -42,6 +45,12 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
 Group = Annotated[str, typer.Argument(help="The group's name.", autocompletion=completion.groups_of_kind)]
+
+Wait = Annotated[
+    float | None,
+    typer.Option("--wait", help="End with 7 unless the group then moves within this time.", metavar="SECONDS", min=0),
+]
+_REJOIN_SECONDS: Final = 60.0
 
 
 class Commands:
@@ -102,6 +111,9 @@ class Commands:
             say(f"\n{verdict.kind}: {visible(verdict.cause)}")
             if step := verdict.step_with_command:
                 say(f"  next: {visible(step)}")
+            for command in (cure.command(group.name) for cure in verdict.cures):
+                if command not in (step or ""):
+                    say(f"  cure: {visible(command)}")
         if group.unjudged:
             typer.echo(f"no verdict: {visible(group.unjudged)}", err=True)
 
@@ -254,32 +266,100 @@ def group_rebalance(
     typer.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
 
 
+@GROUPS.app.command("cure")
+def group_cure(
+    where: NodeTarget,
+    group: Group,
+    kind: CureKind,
+    topic: Annotated[str, typer.Option("--topic", help="The verdict's topic.", autocompletion=completion.topics)],
+    partition: Annotated[
+        int | None, typer.Option("--partition", help="For rejoin: the partition that stands still.", min=0)
+    ] = None,
+    skipped: Annotated[
+        list[str] | None,
+        typer.Option("--skipped", help="For rewind: offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
+    ] = None,
+    wait: Wait = None,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Carry out a cure that a verdict offers. Without `--yes` it only shows the plan.
+
+    `keep` lets the topic keep the group's unread records. `resume` goes on behind deleted records. `rewind` goes back
+    to skipped records. `rejoin` makes the owner of a partition join anew, and waits a minute for the group to move.
+
+    Example: `sprawl-admin group cure billing resume --topic orders --yes`
+    """
+    body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes)
+    plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, answer=CurePlan)
+    if for_people(output):
+        say("\n  ".join(map(visible, [plan.action, *plan.effects])))
+    if plan.partitions or not for_people(output):
+        show(plan, output, plan.partitions, facts={})
+    if not yes:
+        typer.echo(f"nothing was changed; {visible(plan.obstacle or '--yes does it')}", err=True)
+    elif kind is CureKind.KEEP:
+        typer.echo(f"{topic} keeps the unread records of {group}", err=True)
+    else:
+        cured = [row for row in plan.partitions if row.topic == topic and partition in (None, row.partition)]
+        seconds = _REJOIN_SECONDS if wait is None and kind is CureKind.REJOIN else wait
+        _check_moving(where, group, {(topic, row.partition): row.target or 0 for row in cured}, seconds)
+
+
+def _skipped_offsets(text: str) -> SkippedOffsets:
+    numbers = re.fullmatch(r"(\d{1,9})@(\d{1,18})-(\d{1,18})", text)
+    if numbers is None:
+        fail(f"--skipped {text}: offsets are PARTITION@FIRST-LAST, such as 0@17-250.", USAGE)
+    return SkippedOffsets(*map(int, numbers.groups()))
+
+
+def _check_moving(where: Target, group: str, offsets: dict[Partition, int], seconds: float | None) -> None:
+    if not seconds:
+        typer.echo(f"done; once its consumers run, `group describe` shows whether {group} moves", err=True)
+        return
+    typer.echo(f"done; waiting up to {seconds:g} s for {group} to move", err=True)
+    run(where, lambda session: until_moving(session, group, offsets, seconds))
+    typer.echo(f"{group} moves", err=True)
+
+
 @GROUPS.app.command("skip")
 def group_skip(
     where: Target,
     group: Group,
     place: Annotated[str, typer.Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
     count: Annotated[int, typer.Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
+    offset: Annotated[
+        int | None, typer.Option("--offset", help="The record that fails, as the consumer's log names it.", min=0)
+    ] = None,
     letters: Annotated[
         str | None,
         typer.Option(
             "--dead-letter-topic", help="Copy the records to this topic first.", autocompletion=completion.topics
         ),
     ] = None,
+    wait: Wait = None,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
-    """Move a group past its next record in a partition. Without `--yes` it only shows the plan.
+    """Move a group past a record in a partition. Without `--yes` it only shows the plan.
 
     Stop the consumers first, because a running consumer keeps its position in memory. `group seek --undo` moves the
     group back.
 
-    Example: `sprawl-admin group skip billing orders:0 --dead-letter-topic orders.failed --yes`
+    Example: `sprawl-admin group skip billing orders:0 --offset 137 --dead-letter-topic orders.failed --yes`
     """
-    work = partial(skip_records, group=group, place=place, count=count, letters=letters, execute=yes)
-    show_rows(run(where, work, once=yes), output)  # a second run would skip further records
+    if offset is not None and count > 1:
+        fail("Choose one of --offset and --count.", USAGE)
+    work = partial(skip_records, group=group, place=place, count=count, letters=letters, execute=yes, offset=offset)
+    rows = run(where, work, once=yes)  # a second run would skip further records
+    show_rows(rows, output)
+    if offset is None:
+        doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
+        typer.echo(f"warning: {doubt}; --offset names that record", err=True)
     done = f"{group} goes on behind these records; `group seek --undo` moves it back"
     typer.echo(done if yes else f"nothing was changed; {STOP_FIRST}. Then --yes does it", err=True)
+    if yes:
+        _check_moving(where, group, {(row.topic, row.partition): row.offset + 1 for row in rows}, wait)
 
 
 @SHARE_GROUPS.app.command("deliveries")

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from typing import Final
 
 from sprawl.config.delays import DELIVER_TO
+from sprawl.contract.cures import UnreadWarning
 from sprawl.contract.topics import DeclaredChange, NewTopic
 from sprawl.operations.acls import Rule, check_meant, create_acls, delete_acls
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -27,13 +28,13 @@ from sprawl.operations.declared.state import DeclaredKind, DeclaredState, Declar
 from sprawl.operations.errors import CONFLICT, PARTIAL, ClusterRefusedError, NoAnswerError
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics, plan_delete, undo_notes
+from sprawl.operations.unread import DELETING_SETTINGS, TopicReaders
 from sprawl.operations.users import alter_quota
 
 _KEYS_MOVE: Final = (
     "most keys get another partition: their new records may be read before their old ones, and compaction keeps both"
 )
 _NEEDS_PRUNE: Final = "not in the files; --prune removes it"
-_DELETING_SETTINGS: Final = frozenset({"retention.ms", "retention.bytes", "cleanup.policy"})
 
 
 class FilePlan:
@@ -42,6 +43,7 @@ class FilePlan:
     def __init__(self, cluster: ClusterQueries, files: DeclaringFiles, *, prune: bool) -> None:
         """Without `prune`, the plan removes nothing."""
         self._cluster = cluster
+        self._readers = TopicReaders(cluster)
         self._files = files
         self._prune = prune
         self._present = DeclaredState()
@@ -135,27 +137,37 @@ class FilePlan:
                 wanted = " ".join(f"{key}={value}" for key, value in named.items() if value is not None)
                 return [change("create", wanted=wanted or None)]
             case PartitionsStep():
-                return [change("alter", "partitions", str(step.present), str(step.wanted), _KEYS_MOVE)]
+                note = _note(await self._readers.before_more_partitions(step.name), _KEYS_MOVE)
+                return [change("alter", "partitions", str(step.present), str(step.wanted), note)]
             case ReplicasStep():
                 note = "`sprawl-admin partition moves` shows the progress"
                 return [change("alter", "replicas", str(step.present or "mixed"), str(step.wanted), note)]
             case SettingsStep():
-                return list(self._setting_changes(step))
+                return [row async for row in self._setting_changes(step)]
             case AclStep(is_wanted=True):
                 return [change("create")]
             case DeleteTopicStep() if self._prune:
                 (deletion,) = await plan_delete(self._cluster, [step.name])
                 records = f"{'at least ' if deletion.without_leader else ''}{deletion.records} records"
-                return [change("delete", present=records, note="; ".join(await undo_notes(self._cluster, [step.name])))]
+                undoing = await undo_notes(self._cluster, [step.name])
+                note = _note(await self._readers.before_deletion(step.name), *undoing)
+                return [change("delete", present=records, note=note)]
         return [change("delete") if self._prune else change("keep", note=_NEEDS_PRUNE)]
 
-    def _setting_changes(self, step: SettingsStep) -> Iterator[DeclaredChange]:
+    async def _setting_changes(self, step: SettingsStep) -> AsyncIterator[DeclaredChange]:
         change = partial(DeclaredChange, step.name, step.kind)
         for key in (*step.changed, *step.removed):
-            note = "this setting decides which records are deleted" if key in _DELETING_SETTINGS else None
+            note = None
+            if key in DELETING_SETTINGS and step.kind is DeclaredKind.TOPIC:
+                unread = await self._readers.before_settings(step.name, {key: step.changed.get(key)})
+                note = _note(unread, "this setting decides which records are deleted")
             if key in step.changed:
                 yield change("alter", key, step.present.get(key), step.changed[key], note)
             elif self._prune:
                 yield change("delete", key, step.present[key], note=note)
             else:
                 yield change("keep", key, step.present[key], note=_NEEDS_PRUNE)
+
+
+def _note(unread: Sequence[UnreadWarning], *notes: str) -> str:
+    return "; ".join([*notes, *(warning.message for warning in unread)])

@@ -18,6 +18,7 @@ from sprawl.operations.errors import CONFLICT, ClusterRefusedError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas, state_of
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics, plan_delete
+from sprawl.operations.unread import TopicReaders
 
 _DELETION: Final = "delete.topic.enable"
 _NEW_TOPIC: Final = (
@@ -118,6 +119,7 @@ async def _add_partitions(access: ClusterAccess, row: Row, answer: str) -> Plan:
         [
             f"{row.cells[1]} -> {count} partitions. You cannot remove them again.",
             "Many keys then belong to another partition, but their older records do not move.",
+            *(warning.message for warning in await TopicReaders(access.session).before_more_partitions(row.key)),
         ],
         f"topic alter {row.key} --partitions {count}",
         lambda access: add_partitions(access.session, row.key, count, only_check=False),
@@ -152,6 +154,7 @@ async def _delete(access: ClusterAccess, row: Row, answer: str) -> Plan:
         f"Delete topic {row.key}?",
         [
             f"{lost.partitions} partitions with {lost.records:,} records{unknown} are deleted, in every tier.",
+            *(warning.message for warning in await TopicReaders(access.session).before_deletion(row.key)),
             "Sprawl can undo this as long as `topic list --deleted` shows the topic.",
         ],
         f"topic delete {row.key} --yes",
@@ -208,11 +211,15 @@ class ConfigsView(View):
         """Checked by the broker, which leaves it as it is."""
         changes = {row.key: value}
         await alter_settings(access.session, self._kind, self._name, changes, only_check=True)
+        unread = (
+            await TopicReaders(access.session).before_settings(self._name, changes) if self._kind == "topic" else []
+        )
         return Plan(
             f"Change {self._kind} {self._name}?",
             [
                 f"{row.key}: {text_of(row.cells[1])} -> {'its default' if value is None else value}",
                 f"default: {text_of(row.cells[2])}. The broker has checked it, and would take it.",
+                *(warning.message for warning in unread),
             ],
             f"config alter {self._kind} {shlex.quote(self._name)} {option}",
             lambda access: alter_settings(access.session, self._kind, self._name, changes, only_check=False),

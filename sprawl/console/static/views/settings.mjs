@@ -1,8 +1,8 @@
 // Shows and changes settings of a topic, a broker or a group.
 
-import { ask } from "../api.mjs";
+import { ask, at } from "../api.mjs";
 import { Field, FormDialog } from "../dialogs.mjs";
-import { html, useState } from "../html.mjs";
+import { html, useEffect, useState } from "../html.mjs";
 import { useLive } from "../live.mjs";
 import { Badge, Empty, Loaded, Panel, Search, Under } from "../parts.mjs";
 import { Table } from "../table.mjs";
@@ -28,7 +28,19 @@ function Value({ row }) {
   return html`<span class="code" title=${row.value}>${visible(row.value)}</span>${words && html` <span class="muted">(${words})</span>`}`;
 }
 
-function Edit({ setting, path, what, close, changed }) {
+/** Warns of groups that lose records by a new `setting` (KEY=VALUE) of a topic, or without one by its deletion. */
+export function Unread({ topic, setting = "" }) {
+  const [settled, settle] = useState(setting);
+  useEffect(() => {
+    const timer = setTimeout(() => settle(setting), 300);
+    return () => clearTimeout(timer);
+  }, [setting]);
+  const live = useLive(at`/v1/topics/${topic}/unread?setting=${settled}`, 0);
+  const warnings = live.error ? [{ message: `Unread records are not checked: ${live.error.message}` }] : (live.data ?? []);
+  return warnings.map((warning) => html`<span class="banner warn" role="status">${visible(warning.message)}</span>`);
+}
+
+function Edit({ setting, topic, path, what, close, changed }) {
   const [value, setValue] = useState(setting.value ?? "");
   const send = async (given) => {
     await ask("PATCH", path, { [setting.name]: given });
@@ -39,13 +51,14 @@ function Edit({ setting, path, what, close, changed }) {
     <${Field} label="Value" note=${inWords(setting.name, value)}>
       <input value=${value} onInput=${(event) => setValue(event.target.value)} autocomplete="off" spellcheck="false" />
     <//>
+    ${topic && html`<${Unread} topic=${topic} setting=${`${setting.name}=${value}`} />`}
     ${OWN.includes(setting.source) &&
     html`<button type="button" onClick=${() => send(null).then(close, () => setValue(value))}>Back to the default</button>`}
   <//>`;
 }
 
 /** `may`: attributes of buttons that change settings, from `useRights`. */
-export function Settings({ path, what, may }) {
+export function Settings({ path, what, may, topic }) {
   const live = useLive(path, 0);
   const [search, setSearch] = useState("");
   const [edited, setEdited] = useState(null);
@@ -87,5 +100,5 @@ export function Settings({ path, what, may }) {
       }}
     <//>
     ${edited &&
-    html`<${Edit} setting=${edited} path=${path} what=${what} close=${() => setEdited(null)} changed=${live.refresh} />`}`;
+    html`<${Edit} setting=${edited} topic=${topic} path=${path} what=${what} close=${() => setEdited(null)} changed=${live.refresh} />`}`;
 }

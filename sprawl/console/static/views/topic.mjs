@@ -10,7 +10,7 @@ import { Table } from "../table.mjs";
 import { ago, bytes, count, duration, plural, time, visible } from "../text.mjs";
 import { Messages } from "./messages.mjs";
 import { TrafficChart } from "./overview.mjs";
-import { Settings } from "./settings.mjs";
+import { Settings, Unread } from "./settings.mjs";
 import { Sql } from "./sql.mjs";
 import { Health, Marks } from "./topics.mjs";
 
@@ -268,7 +268,7 @@ export function Topic({ at: [, name, tab = "messages"] }) {
         ${tab === "partitions" && html`<${Partitions} topic=${topic} />`}
         ${tab === "sql" && html`<${Sql} topic=${topic} />`}
         ${tab === "clients" && html`<${Clients} topic=${topic} /><${Refusals} topic=${topic} />`}
-        ${tab === "settings" && html`<${Settings} path=${path`/v1/topics/${name}/configs`} what=${`topic ${name}`} may=${may("topic", "alter-configs")} />`}`}
+        ${tab === "settings" && html`<${Settings} topic=${name} path=${path`/v1/topics/${name}/configs`} what=${`topic ${name}`} may=${may("topic", "alter-configs")} />`}`}
     <//>
     ${dialog === "grow" && html`<${Grow} topic=${topic} close=${close} changed=${live.refresh} />`}
     ${dialog === "replicas" && html`<${Replicas} topic=${topic} close=${close} changed=${live.refresh} />`}
@@ -276,5 +276,6 @@ export function Topic({ at: [, name, tab = "messages"] }) {
     html`<${DeleteDialog} what="topic" name=${name} act=${remove} close=${close}>
       All ${plural(topic.partitions, "partition")} of <${Name}>${name}<//> and all their records will be deleted. As long as
       the topic is listed under Deleted topics, it can be brought back.
+      <${Unread} topic=${name} />
     <//>`}`;
 }
