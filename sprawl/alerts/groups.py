@@ -16,15 +16,26 @@ _GROWING: Final = (
     VerdictKind.SLOW_MEMBER,
     VerdictKind.TOO_FEW_CONSUMERS,
     VerdictKind.TOO_SLOW,
+    VerdictKind.THROTTLED,
+    VerdictKind.BROKER_OVERLOADED,
+    VerdictKind.CATCHING_UP,
+    VerdictKind.UNKNOWN,
 )
 _STUCK: Final = (
     VerdictKind.OPEN_TRANSACTION,
     VerdictKind.SLOW_POLL,
     VerdictKind.CRASH_LOOP,
     VerdictKind.STALLED_PARTITION,
+    VerdictKind.STOPPED,
+    VerdictKind.PAUSED,
+    VerdictKind.RETRYING,
+    VerdictKind.DENIED,
+    VerdictKind.FENCED,
+    VerdictKind.SESSION_EXPIRED,
+    VerdictKind.COMMITS_REFUSED,
 )
 _EXPIRING: Final = (VerdictKind.ABOUT_TO_LOSE,)
-_LOST: Final = (VerdictKind.LOST, VerdictKind.SKIPPED)
+_LOST: Final = (VerdictKind.LOST, VerdictKind.SKIPPED, VerdictKind.RECORDS_DROPPED)
 
 
 def _of_verdicts(name: str, kinds: Sequence[VerdictKind], state: str) -> AlertKind:
@@ -50,15 +61,15 @@ def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
 
 @_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
 def lag_growing(watch: WatchedNode) -> Conditions:
-    """A group is more than a minute behind, and its lag has grown for five minutes, or for three with a hot key.
+    """A group's oldest unread record has waited longer than [its limit](how-to/consumer-behind.md#the-limit).
     [The verdict](operations.md#a-consumer-is-behind) tells whether more consumers help."""
     return _warnings(watch, _GROWING)
 
 
 @_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
 def consumer_stuck(watch: WatchedNode) -> Conditions:
-    """A group crashes at one record, exceeds `max.poll.interval.ms`, no longer reads one partition, or waits for an
-    open transaction. [The verdict](operations.md#a-consumer-is-behind) names the cause."""
+    """A group is beyond [its limit](how-to/consumer-behind.md#the-limit), and its consumers are gone, fail, hang or are
+    refused. [The verdict](operations.md#a-consumer-is-behind) names the cause."""
     return _warnings(watch, _STUCK)
 
 
@@ -72,5 +83,6 @@ def unread_records_expiring(watch: WatchedNode) -> Conditions:
 @_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
 def unread_records_lost(watch: WatchedNode) -> Conditions:
     """Records were deleted before a group read them, or the group jumped to the end of the log. `sprawl-admin event
-    list` has the offsets. Skipped records that still exist can be read after a `group seek`."""
+    list` has the offsets. Skipped records that still exist can be read after a `group seek`. Share groups
+    raise the alert when they keep giving up records without dead letters."""
     return _warnings(watch, _LOST)

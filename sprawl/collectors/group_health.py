@@ -7,19 +7,26 @@ from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
 from typing import Final
 
+from sprawl.calls.node_calls import NodeCalls
+from sprawl.config.groups import MAX_DELAY
+from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName
 from sprawl.contract.diagnosis import Level
-from sprawl.contract.verdicts import Verdict
+from sprawl.contract.verdicts import MemberChange, Verdict
 from sprawl.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, EventLog
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
+from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.health.activity import member_facts
+from sprawl.groups.health.client_index import ClientIndex
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupEvent, GroupFacts, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
 from sprawl.groups.health.losses import UnreadLoss
+from sprawl.groups.history import HistoryRecord
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
-from sprawl.quorum.image import MetadataImage
+from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
@@ -27,6 +34,7 @@ from sprawl.security.reserved_names import TABLE_GROUP
 from sprawl_protocol.errors import ApiError
 
 _GROUPS_PER_TURN: Final = 20
+_HISTORIES_PER_WRITE: Final = 20
 _STREAMS_ASSIGNOR: Final = "stream"
 _NAMED_MOST: Final = 5
 _LISTED_MOST: Final = 1000
@@ -40,7 +48,19 @@ class GroupHealth:
         image: Callable[[], MetadataImage],
         clock: Clock,
         events: EventLog,
+        *,
+        calls: NodeCalls,
+        journal: ClientJournal,
+        age_of: Callable[[str, int, int], float],
+        max_delay_ms: int,
     ) -> None:
+        self._calls = calls
+        self._age_of = age_of
+        self._max_delay_ms = max_delay_ms
+        self._clients = ClientIndex()
+        self._overloaded: Set[int] = frozenset()
+        self._fetched_topics: dict[str, list[str]] = {}
+        """Topics in which the fetch positions of a group are wanted, by group."""
         self._coordinator = coordinator
         self._image = image
         self._clock = clock
@@ -48,7 +68,7 @@ class GroupHealth:
         self._judges: dict[str, GroupJudge] = {}
         self.verdicts: Sequence[Verdict] = ()
         self.wanted_keys: Set[tuple[str, int]] = frozenset()
-        coordinator.activity.watch(clock.monotonic)
+        coordinator.activity.watch(clock.monotonic, journal)
         registry.table(
             "sprawl_consumergroup_warning",
             "1 for each group and topic whose verdict is a warning.",
@@ -73,20 +93,71 @@ class GroupHealth:
         by_group: defaultdict[str, dict[str, list[PartitionLag]]] = defaultdict(dict)
         async for lag in in_turns(lags):
             by_group[lag.group].setdefault(lag.topic, []).append(lag)
-        names = [name for name in groups if not name.startswith(TABLE_GROUP)]
-        self._judges = {name: self._judges.get(name) or GroupJudge(name) for name in names}
+        judges = {}
+        async for name in in_turns(name for name in groups if not name.startswith(TABLE_GROUP)):
+            with suppress(ApiError):  # moved away meanwhile
+                judges[name] = self._judges.get(name) or GroupJudge(
+                    name, self._coordinator.shard_of(name).history(name)
+                )
+        self._judges = judges
+        if judges:
+            await self._ask_about_clients(by_group)
         events = self._coordinator.activity.take()
+        committers = self._coordinator.activity.take_committers()
         verdicts: list[Verdict] = []
         wanted_keys: set[tuple[str, int]] = set()
         async for name, judge in in_turns(self._judges.items(), _GROUPS_PER_TURN):
             with suppress(ApiError):  # moved away, or deleted, meanwhile
                 judgement = judge.judge(
-                    self._facts(name, by_group[name], unknown.get(name, set()), events.get(name, ()))
+                    self._facts(
+                        name, by_group[name], unknown.get(name, set()), events.get(name, ()), committers.get(name, ())
+                    )
                 )
                 verdicts += judgement.verdicts
                 wanted_keys.update(judgement.wanted_keys)
                 self._report(name, judgement.losses)
         self.verdicts, self.wanted_keys = verdicts, wanted_keys
+        await self._store_histories()
+
+    def member_changes(self, group: str) -> list[MemberChange]:
+        judge = self._judges.get(group)
+        return [] if judge is None else judge.stays.changes(self._clock.monotonic(), self._clock.agreed_ms())
+
+    async def _ask_about_clients(self, lags: Mapping[str, Mapping[str, Sequence[PartitionLag]]]) -> None:
+        """Asks all nodes, because followers serve consumers, too. A silent node costs causes, but no warning."""
+        self._fetched_topics = {}
+        clients: dict[ClientName, None] = {}
+        async for name, judge in in_turns(self._judges.items()):
+            if topics := [topic for topic, parts in lags.get(name, {}).items() if judge.wants_positions(topic, parts)]:
+                self._fetched_topics[name] = topics
+                clients |= judge.clients
+        answers = await self._calls.ask(CLIENT_FACTS, ClientFactsQuery(list(clients)))
+        self._overloaded = {node for node, answer in answers.by_node.items() if answer.is_overloaded}
+        self._clients = ClientIndex()
+        for answer in answers.by_node.values():
+            async for entry in in_turns(answer.facts):
+                self._clients.add_fact(entry)
+            async for position in in_turns(answer.positions):
+                self._clients.add_position(position)
+
+    async def _store_histories(self) -> None:
+        """Writes the histories that differ from the stored ones. So the next look repeats a write that fails."""
+        changed: defaultdict[GroupCoordinatorShard, list[HistoryRecord]] = defaultdict(list)
+        async for name, judge in in_turns(self._judges.items()):
+            with suppress(ApiError):  # moved away meanwhile
+                shard = self._coordinator.shard_of(name)
+                if judge.history.topics and judge.history != shard.history(name):
+                    changed[shard].append(HistoryRecord(name, judge.history))
+        for shard, records in changed.items():
+            with suppress(ApiError):
+                for first in range(0, len(records), _HISTORIES_PER_WRITE):
+                    shard.store_histories(records[first : first + _HISTORIES_PER_WRITE])
+
+    def _overloaded_leaders(self, topic: str, lags: Sequence[PartitionLag]) -> list[int]:
+        known = self._image().topics.get(topic)
+        behind = {lag.partition for lag in lags if (lag.seconds or 0.0) >= BEHIND_SECONDS}
+        leaders = {part.leader for part in known.partitions if part.index in behind} if known else set()
+        return sorted(leaders & self._overloaded)
 
     def _facts(
         self,
@@ -94,11 +165,17 @@ class GroupHealth:
         partitions: Mapping[str, Sequence[PartitionLag]],
         unknown: Set[tuple[str, int]],
         events: Sequence[GroupEvent],
+        committers: Sequence[ClientName],
     ) -> GroupFacts:
         """Raises `ApiError`."""
         group, now = self._coordinator.any_group(name), self._clock.monotonic()
-        is_behind = any((lag.seconds or 0.0) >= BEHIND_SECONDS for lags in partitions.values() for lag in lags)
+        is_behind = any(
+            lag.seconds is None or lag.seconds >= BEHIND_SECONDS for lags in partitions.values() for lag in lags
+        )
         is_share = isinstance(group, ShareGroup)
+        own_limit = self._image().config(ConfigKind.GROUP, name).get(MAX_DELAY)
+        limit_ms = self._max_delay_ms if own_limit is None else int(own_limit)
+        clients = self._judges[name].clients
         return GroupFacts(
             now=now,
             wall_ms=self._clock.agreed_ms(),
@@ -111,6 +188,15 @@ class GroupHealth:
             is_streams=isinstance(group, StreamsGroup)
             or (isinstance(group, ClassicGroup) and group.protocol_name == _STREAMS_ASSIGNOR),
             chooses_partitions=not is_share and group.protocol_type not in SUBSCRIBING,
+            limit_seconds=None if limit_ms < 0 else limit_ms / 1000,
+            has_own_limit=own_limit is not None,
+            committers=committers,
+            journal=self._clients.journal(name, clients),
+            positions=self._clients.positions(self._fetched_topics.get(name, ()), clients),
+            age_of=self._age_of,
+            overloaded={
+                topic: self._overloaded_leaders(topic, lags) for topic, lags in partitions.items() if self._overloaded
+            },
         )
 
     def _report(self, group: str, losses: Sequence[UnreadLoss]) -> None:

@@ -34,6 +34,7 @@ class GroupLagMetrics:
         self._consumer_lag = consumer_lag
         self._unread = unread
         self._wall_ms = wall_ms
+        self._measured_at = 0.0
         self._were_behind: set[tuple[str, str, int]] = set()
         """Group, topic and partition. The leader is asked once more, because the group may have jumped to the end."""
         self._timelines: dict[PartitionKey, Timeline] = {}
@@ -74,6 +75,7 @@ class GroupLagMetrics:
     async def measure(self) -> list[PartitionLag]:
         """Measures the lag of all groups coordinated by this node."""
         found = await self._consumer_lag.measure()
+        self._measured_at = found.at
         asked = {each.key for each in found.reads}.union(*found.unknown.values())
         for key in self._timelines.keys() - asked:
             del self._timelines[key]
@@ -152,6 +154,12 @@ class GroupLagMetrics:
             seconds = None
         committed = read.offset if read.begun else None
         return PartitionLag(read.group, *key, committed, records, seconds, start, end, read.finished, read.committed_ms)
+
+    def age_of(self, topic: str, partition: int, offset: int) -> float:
+        """Returns the least age that a record had at the last measurement."""
+        timeline = self._timelines.get((topic, partition))
+        arrived = None if timeline is None else timeline.passed(offset)
+        return 0.0 if arrived is None else self._measured_at - arrived
 
     def _rows(self, of: Callable[[PartitionLag], float | None]) -> Callable[[], Rows]:
         """Leaves out what is unknown."""

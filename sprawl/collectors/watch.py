@@ -127,7 +127,15 @@ class Watch:
         self._unread = UnreadRecords(services.image, services.metadata.calls)
         self.lag = GroupLagMetrics(registry, services.groups.consumer_lag, self._unread, clock.wall_ms)
         self.health = GroupHealth(
-            registry, services.groups.service.coordinator, services.image, clock, services.metadata.events
+            registry,
+            services.groups.service.coordinator,
+            services.image,
+            clock,
+            services.metadata.events,
+            calls=services.metadata.calls,
+            journal=services.metadata.client_journal,
+            age_of=self.lag.age_of,
+            max_delay_ms=services.config.sprawl_group_max_delay_ms,
         )
         self.transactions = TransactionMetrics(
             registry,

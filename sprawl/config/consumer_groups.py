@@ -9,7 +9,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Any, Final
 
-from sprawl.config.definitions import BOOLEAN, INT, LIST, STRING, Allowed, at_least, attribute, between, setting
+from sprawl.config.definitions import BOOLEAN, INT, LIST, LONG, STRING, Allowed, at_least, attribute, between, setting
 
 SESSION_TIMEOUT: Final = "consumer.session.timeout.ms"
 HEARTBEAT_INTERVAL: Final = "consumer.heartbeat.interval.ms"
@@ -128,6 +128,13 @@ class ConsumerGroupConfig(GroupSettingChecks):
         "Regular expressions of members are matched with the cluster's topics again after this time.",
         at_least(10_000),
         internal=True,
+    )
+    sprawl_group_max_delay_ms: int = setting(
+        LONG,
+        900_000,
+        "Time that a group's oldest unread record may wait without a warning; -1: any time. A group's rhythm raises "
+        "it, and a group's `sprawl.max.delay.ms` replaces it.",
+        at_least(-1),
     )
 
     @property

@@ -27,6 +27,7 @@ from sprawl.config.definitions import (
 from sprawl.config.streams_groups import NO_WARM_UP, STICKY, WARM_UP_REPLICAS
 from sprawl_protocol.errors import ApiError, ErrorCode
 
+MAX_DELAY: Final = "sprawl.max.delay.ms"
 _NOT_OFFLOADED: Final = "assignments of share groups are made on the event loop"
 
 
@@ -95,6 +96,13 @@ _DEFINITIONS: Final = (
     Definition("share.release.backoff.ms", INT, 2000, "Pause after the first delivery that failed.", at_least(1)),
     Definition("share.renew.acknowledge.enable", BOOLEAN, True, "Members may renew their locks."),
     Definition("share.session.timeout.ms", INT, 45_000, _SESSION, at_least(1)),
+    Definition(
+        MAX_DELAY,
+        LONG,
+        900_000,
+        "Time that the oldest unread record may wait without a warning; -1: any time.",
+        at_least(-1),
+    ),
     Definition("streams.assignment.interval.ms", INT, 1000, _INTERVAL, at_least(0)),
     Definition("streams.assignor.name", STRING, None, "Assignor that gives tasks to members.", one_of(STICKY)),
     Definition("streams.heartbeat.interval.ms", INT, 5000, _HEARTBEAT, at_least(1)),

@@ -292,6 +292,10 @@ class GroupCoordinator:
         """Returns a group that the caller must not change. Raises `ApiError`."""
         return self._led.shard_of(group_id).find(ClassicGroup, group_id)
 
+    def shard_of(self, group_id: str) -> GroupCoordinatorShard:
+        """Raises `ApiError`."""
+        return self._led.shard_of(group_id)
+
     def any_group(self, group_id: str) -> AnyGroup:
         """Returns a group that the caller must not change. Raises `ApiError`."""
         group = self._led.shard_of(group_id).groups.get(group_id)

@@ -23,6 +23,7 @@ from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer_shell import ConsumerGroupShell
 from sprawl.groups.group_tasks import GroupTimers
+from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
@@ -414,6 +415,21 @@ class GroupCoordinatorShard:
         await self._write_found(find)
         return results
 
+    # Histories for verdicts
+
+    def history(self, group_id: str) -> GroupHistory | None:
+        return self._shard.verdict_histories.get(group_id)
+
+    def store_histories(self, histories: Sequence[HistoryRecord]) -> None:
+        """Begins to write the histories of groups that still exist. `history` shows the success. Raises `ApiError`."""
+        records: list[GroupsRecord] = []
+
+        def build() -> list[KeyValue]:
+            records.extend(record for record in histories if record.group_id in self._shard.groups)
+            return [encode(record) for record in records]
+
+        self._journal.put_built(build, partial(self._apply, records))
+
     # Administration
 
     async def delete_group(self, group_id: str) -> None:
@@ -563,6 +579,8 @@ class GroupCoordinatorShard:
                 self._shard.apply(record, now, producer_id)
             elif isinstance(record, SavedOffsetRecord):
                 self._shard.apply_saved(record)
+            elif isinstance(record, HistoryRecord):
+                self._shard.apply_history(record)
             elif isinstance(record, GroupRecord) and record.stored is None:
                 self._end_deleted(record.group_id, now)
             elif isinstance(record, EPOCH_RECORDS) and record.value is None:

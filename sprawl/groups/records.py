@@ -15,6 +15,7 @@ from uuid import UUID
 import msgspec
 
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
+from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
 from sprawl.groups.requests import StoredGroup, StoredMember
 from sprawl.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
@@ -22,6 +23,7 @@ from sprawl.groups.share.records import SHARE_FORMATS, ShareGroupRecord
 from sprawl.groups.state_records import RecordFormats
 from sprawl.groups.streams.records import STREAMS_FORMATS, StreamsGroupRecord, StreamsTargetRecord
 from sprawl.internal_topics.keyed_log import KeyValue
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import (
     StoredRecord,
     Struct,
@@ -68,6 +70,12 @@ class SavedOffsetKey(StoredRecord, versions="1000", flexible="none"):
     partition: int = field(int32, default=0)
 
 
+class GroupHistoryKey(StoredRecord, versions="1001", flexible="none"):
+    """Sprawl's own kind of record. Its value is a `GroupHistory` as JSON."""
+
+    group: str = field(string, default="")
+
+
 class GroupMetadataKey(StoredRecord, versions="2", flexible="none"):
     group: str = field(string, default="")
 
@@ -109,13 +117,14 @@ class GroupRecord:
 
 StateRecord = ConsumerGroupRecord | ShareGroupRecord | StreamsGroupRecord
 """A part of the state of a group whose members heartbeat."""
-GroupsRecord = OffsetRecord | SavedOffsetRecord | GroupRecord | StateRecord
+GroupsRecord = OffsetRecord | SavedOffsetRecord | HistoryRecord | GroupRecord | StateRecord
 
 _STATES: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
 
 _OFFSET_KEYS: Final = (0, 1)
 _GROUP_KEY: Final = 2
 SAVED_OFFSET_KEY: Final = 1000
+HISTORY_KEY: Final = 1001
 _OFFSET_KEY_WRITTEN: Final = 1
 _OFFSET_VALUE_WRITTEN: Final = 4
 """The first version with a topic id; Kafka reads it since 3.5 (KIP-915)."""
@@ -135,6 +144,9 @@ def encode(record: GroupsRecord) -> KeyValue:
             group=record.group_id, reason=place.reason, topic_id=place.topic_id, partition=place.partition
         )
         return key.stored(SAVED_OFFSET_KEY), None if record.committed is None else _encode_offset(record.committed)
+    if isinstance(record, HistoryRecord):
+        value = None if record.history is None else msgspec.json.encode(record.history)
+        return GroupHistoryKey(group=record.group_id).stored(HISTORY_KEY), value
     if isinstance(record, TargetRecord | StreamsTargetRecord) and record.encoded is not None:
         return record.encoded
     if not isinstance(record, GroupRecord):
@@ -167,7 +179,18 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
         return GroupRecord(group_key.group, None if value is None else _decode_group(value))
     if kind == SAVED_OFFSET_KEY:
         return _decode_saved(SavedOffsetKey.restore(key, kind), value)
+    if kind == HISTORY_KEY:
+        return HistoryRecord(
+            GroupHistoryKey.restore(key, kind).group, None if value is None else _decode_history(value)
+        )
     return _STATES.decode(kind, key, value) if kind in _STATES else None
+
+
+def _decode_history(value: bytes) -> GroupHistory:
+    try:
+        return msgspec.json.decode(value, type=GroupHistory)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:
+        raise ProtocolError(f"the history of a group is damaged: {problem}") from None
 
 
 def _decode_saved(key: SavedOffsetKey, value: bytes | None) -> SavedOffsetRecord | None:

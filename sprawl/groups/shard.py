@@ -21,6 +21,7 @@ from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer.records import GroupEpochRecord
 from sprawl.groups.consumer.state import ConsumerGroupState
+from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.migration import ClassicSuccessor
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition, TransactionalOffsets
@@ -62,6 +63,7 @@ class Shard:
         }
         self._offsets: dict[str, GroupOffsets] = {}
         self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
+        self.verdict_histories: dict[str, GroupHistory] = {}
         self._transactional = TransactionalOffsets()
         self._tentative: set[str] = set()
         """Groups that were created for a JoinGroup and are not in the log yet."""
@@ -89,6 +91,8 @@ class Shard:
             self._apply_offset(record, producer_id)
         elif isinstance(record, SavedOffsetRecord):
             self.apply_saved(record)
+        elif isinstance(record, HistoryRecord):
+            self.apply_history(record)
         elif record is not None:
             self._replay_modern(record)
         return record is not None
@@ -134,6 +138,8 @@ class Shard:
             if group_id not in self.groups:
                 self.groups[group_id] = ClassicGroup(group_id, self._limits, now)
                 yield self.groups[group_id]
+        for group_id in self.verdict_histories.keys() - self.groups.keys():  # an earlier version has deleted the group
+            del self.verdict_histories[group_id]
         self._replayed.clear()
         self._replayed_modern.clear()
         self._histories.clear()
@@ -203,6 +209,12 @@ class Shard:
             saved[record.place] = record.committed
         if not saved:
             del self._saved[record.group_id]
+
+    def apply_history(self, record: HistoryRecord) -> None:
+        if record.history is None:
+            self.verdict_histories.pop(record.group_id, None)
+        else:
+            self.verdict_histories[record.group_id] = record.history
 
     def _keep_offsets(self, group_id: str, now: Instant) -> None:
         """Creates a classic group for offsets that belong to no group."""
@@ -322,7 +334,10 @@ class Shard:
             members = len(group.members)
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, f"group {group_id!r} has {members} members: stop them first")
         unsaved = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
-        return [*unsaved, *self._without_offsets(group_id), *_tombstones(group)]
+        return [*unsaved, *self._without_offsets(group_id), *self._without_history(group_id), *_tombstones(group)]
+
+    def _without_history(self, group_id: str) -> list[GroupsRecord]:
+        return [HistoryRecord(group_id, None)] if group_id in self.verdict_histories else []
 
     def _without_offsets(self, group_id: str) -> list[GroupsRecord]:
         """Returns records that delete a group's offsets. A share group may get offsets while it is created."""
@@ -365,7 +380,7 @@ class Shard:
         expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), most)
         records: list[GroupsRecord] = [OffsetRecord(group_id, at.topic, at.partition, None) for at in expired]
         if len(records) == len(offsets) and not pending and group.is_empty and not group.pending_members:
-            records.extend(_tombstones(group))
+            records += [*self._without_history(group_id), *_tombstones(group)]
         return records
 
     def offsets_of_topics(self, group_id: str, topics: Mapping[str, UUID], most: int) -> list[GroupsRecord]:
@@ -497,6 +512,8 @@ class Shard:
                 committed = self.offsets(group_id).get(topic, partition)
                 if committed is not None:
                     yield OffsetRecord(group_id, topic, partition, committed)
+        if group_id in self.verdict_histories:
+            yield HistoryRecord(group_id, self.verdict_histories[group_id])
         for place in tuple(self._saved.get(group_id, ())):
             committed = self._saved.get(group_id, {}).get(place)
             if committed is not None:

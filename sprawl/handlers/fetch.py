@@ -14,8 +14,17 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
+from sprawl.contract.client_facts import ClientName
 from sprawl.handlers.api import Access, ApiHandlers, api
-from sprawl.partitions.fetch_sessions import FINAL_EPOCH, NO_SESSION, UNCHECKED, FetchSession, FetchSessions, Wanted
+from sprawl.partitions.fetch_sessions import (
+    FINAL_EPOCH,
+    INITIAL_EPOCH,
+    NO_SESSION,
+    UNCHECKED,
+    FetchSession,
+    FetchSessions,
+    Wanted,
+)
 from sprawl.partitions.partition import READ_COMMITTED, Partition
 from sprawl.partitions.throttle import UNLIMITED, LeaderThrottle
 from sprawl.partitions.topic_traffic import TrafficByTopic
@@ -99,8 +108,13 @@ class FetchHandlers(ApiHandlers):
     def session_of(self, context: RequestContext, request: FetchRequest) -> FetchSession:
         """Returns the session with the partitions that a consumer wants. Raises `ApiError`."""
         now = self.services.clock.monotonic()
-        session = _session_of_connection(context, request, now) if request.session_epoch == FINAL_EPOCH else None
-        return session or self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
+        epoch = request.session_epoch
+        session = _session_of_connection(self._sessions, context, request, now) if epoch == FINAL_EPOCH else None
+        if session is None:
+            session = self._sessions.of(request, by_topic_id=context.api_version >= _TOPIC_IDS_SINCE, now=now)
+            if epoch == INITIAL_EPOCH and not context.is_from_a_node:
+                session.consumer = ClientName.of(context.client_id, context.client_host)
+        return session
 
 
 def replica_id_of(context: RequestContext, request: FetchRequest) -> int:
@@ -320,16 +334,20 @@ def _expect_cold(router: Router, context: RequestContext, session: FetchSession)
             whole_log.expect(wanted.place.fetch_offset, wanted.place.partition_max_bytes)
 
 
-def _session_of_connection(context: RequestContext, request: FetchRequest, now: float) -> FetchSession | None:
+def _session_of_connection(
+    sessions: FetchSessions, context: RequestContext, request: FetchRequest, now: float
+) -> FetchSession | None:
     """Returns the session without an id that a client's connection keeps; None if it cannot keep one."""
     connection = context.connection
     if connection is None or request.session_id != NO_SESSION or context.is_from_a_node:
         return None
     session = connection.consumer
     if not isinstance(session, FetchSession):
-        session = connection.consumer = FetchSession(NO_SESSION, by_topic_id=False, now=now)
-        session.is_kept = True
-        connection.when_closed(session.end)
+        if connection.is_closed:
+            return None
+        session = connection.consumer = sessions.open_for_connection(now)
+        session.consumer = ClientName.of(context.client_id, context.client_host)
+        connection.when_closed(partial(sessions.close_for_connection, session))
     elif session.is_answering or not session.is_kept:
         return None
     session.latest_fetch.at = now

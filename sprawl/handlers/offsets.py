@@ -208,6 +208,7 @@ class OffsetHandlers(ApiHandlers):
                 fitting.append(commit)
             except ApiError as refusal:
                 commit.answer.error_code = int(refusal.code)
+                self._coordinator.activity.journal.commit_refused(context, request.group_id, refusal.code)
         committer = Committer(
             request.member_id,
             request.group_instance_id,
@@ -223,6 +224,8 @@ class OffsetHandlers(ApiHandlers):
                 committer = replace(committer, seeks=True)
             written = self._coordinator.begin_commit(request.group_id, committer, offsets, missing)
         except ApiError as refusal:
+            if not context.client_id.startswith(_TOOLS):
+                self._coordinator.activity.journal.commit_refused(context, request.group_id, refusal.code)
             _refuse(fitting, refusal)
             return response
         if moved:
@@ -235,6 +238,8 @@ class OffsetHandlers(ApiHandlers):
 
     def _moved(self, context: RequestContext, group_id: str, offsets: Offsets) -> Sequence[str]:
         by_tool = (context.client_id or "").startswith(_TOOLS)
+        if not by_tool:
+            self._coordinator.activity.committed_without_member(group_id, context.client_id, context.client_host)
         return self._coordinator.moved_from_outside(group_id, offsets, by_tool=by_tool)
 
     # OffsetFetch

@@ -144,6 +144,8 @@ class ShareGroupHandlers(ApiHandlers):
             answer = await self._coordinator.share_heartbeat(request.group_id, beat)
         except ApiError as refusal:
             return ShareGroupHeartbeatResponse(error_code=int(refusal.code), error_message=refusal.message)
+        if context.client_id != "http":  # a node leaves for its workers over HTTP, also if they have crashed
+            self._coordinator.activity.heartbeat(request.group_id, context.connection_id, answer.member_id, beat)
         return ShareGroupHeartbeatResponse(
             member_id=answer.member_id,
             member_epoch=answer.epoch,

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.fields import with_fields
-from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
+from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictKind, VerdictQuery
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.reporting.alerts import AlertState
@@ -44,6 +44,10 @@ class DiagnosisFeature(NodeFeature):
             if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
                 verdict = with_fields(verdict, key=None)
             if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
-                verdict = with_fields(verdict, transactional_id=None, command=None)
+                causes = tuple(
+                    with_fields(cause, command=None) if cause.kind is VerdictKind.OPEN_TRANSACTION else cause
+                    for cause in verdict.causes
+                )
+                verdict = with_fields(verdict, transactional_id=None, command=None, causes=causes)
             visible.append(verdict)
         return visible

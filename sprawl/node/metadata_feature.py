@@ -8,6 +8,7 @@ from typing import Any
 
 from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.broker import BrokerConfig
+from sprawl.contract.client_facts import ClientFactKind
 from sprawl.contract.nodes import HANDOVER, RESERVE_NODE_IDS, HandedPartitions, WantedNodeIds
 from sprawl.coordinators.topic import WaitUntilApplied
 from sprawl.events.event_log import Audit, EventLog, EventTopic
@@ -28,10 +29,12 @@ from sprawl.quorum.controller_client import AnyController, ControllerClient
 from sprawl.quorum.image import TopicIdPartition
 from sprawl.quorum.node_ids import reserve
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.leader_hints import LeaderHints
-from sprawl.security.access import AllowAll, Authorizer, Requester
+from sprawl.security.access import AllowAll, Authorizer, Operation, Requester, Resource, ResourceType
 from sprawl.security.authorizer import AclAuthorizer
+from sprawl.wire.dispatch import RequestContext
 
 log = logging.getLogger(__name__)
 
@@ -63,6 +66,7 @@ class MetadataFeature(NodeFeature):
         )
         self.audit = Audit(self.events, runtime.clock)
         quorum.witness(self.events.witness)
+        self.client_journal = ClientJournal(node.runtime.clock.monotonic)
         self.authorizer = self._authorizer()
 
     def handlers(
@@ -111,9 +115,17 @@ class MetadataFeature(NodeFeature):
             lambda: quorum.image.security.acls,
             lambda: quorum.has_metadata,
             config.super_principals,
-            self.audit.denied,
+            self._denied,
             open_by_default=config.allow_everyone_if_no_acl_found,
         )
+
+    def _denied(self, requester: Requester, operation: Operation, resource: Resource) -> None:
+        self.audit.denied(requester, operation, resource)
+        if isinstance(requester, RequestContext) and operation in (Operation.READ, Operation.DESCRIBE):
+            if resource.type is ResourceType.TOPIC:
+                self.client_journal.note_request(ClientFactKind.DENIED, requester, topic=resource.name)
+            elif resource.type is ResourceType.GROUP:
+                self.client_journal.note_request(ClientFactKind.DENIED, requester, group=resource.name)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"events": self.events.run()}

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.contract.calls import NoQuery
+from sprawl.contract.client_facts import CLIENT_FACTS
 from sprawl.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
 from sprawl.contract.loads import LOAD, TRAFFIC, NodeLoad, TrafficQuery
 from sprawl.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
@@ -13,6 +14,7 @@ from sprawl.contract.topics import SEGMENTS
 from sprawl.contract.unread import OPEN_TRANSACTIONS, UNREAD
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.telemetry import TelemetryHandlers
+from sprawl.node.client_queries import ClientQueries
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
@@ -49,6 +51,7 @@ class MonitoringFeature(NodeFeature):
         unread = UnreadQueries(records.partitions.find, tiers.segments, coordinator, node.runtime, metadata.authorizer)
         metadata.calls.serve(UNREAD, unread.unread)
         metadata.calls.serve(OPEN_TRANSACTIONS, unread.open_transactions)
+        metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)
         metadata.calls.serve(LOAD, self._load)
         metadata.calls.serve(TRAFFIC, self._traffic)
         metadata.calls.serve(LAGS, self._lags)

@@ -64,7 +64,9 @@ class QuotasFeature(NodeFeature):
     async def start(self) -> None:
         """Lets requests pass without measurement as long as the cluster has no quotas."""
         node = self._node
-        throttle = RequestThrottle(self.client_quotas, self._records.fetch_sessions, node.runtime.clock)
+        throttle = RequestThrottle(
+            self.client_quotas, self._records.fetch_sessions, node.runtime.clock, self._metadata.client_journal
+        )
 
         def changed(before: MetadataImage | None, after: MetadataImage) -> None:
             quotas = after.security.quotas

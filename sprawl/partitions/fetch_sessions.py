@@ -27,6 +27,7 @@ from operator import attrgetter
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.contract.client_facts import ClientName
 from sprawl.partitions.insync import FollowerState, LatestFetch
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.topic_traffic import TopicTraffic
@@ -46,6 +47,7 @@ INITIAL_EPOCH: Final = 0
 UNTOLD: Final = -1
 """In place of an offset that the client has not been told."""
 UNCHECKED: Final = object()
+_MOST_RESTARTS: Final = 32
 _LARGEST: Final = 2**31 - 1
 _TOPIC_OF: Final = attrgetter("topic")
 
@@ -59,6 +61,15 @@ class SessionTopic:
         self.partitions: dict[int, Wanted] = {}
         self.traffic = TopicTraffic()
         """Counts the responses. The handler puts the node's counts here when it looks the topic up."""
+
+
+class FetchRestarts:
+    """Counts how often a consumer has begun at one offset, as it does for each retry of a record."""
+
+    def __init__(self, offset: int) -> None:
+        self.offset = offset
+        self.count = 0
+        self.at = -inf
 
 
 class Wanted:
@@ -152,6 +163,10 @@ class FetchSession:
         """Offsets behind the records of the latest response. Each request has a dictionary of its own."""
         self.leaders: Any = None
         """The `LeaderSessions` of a consumer that reads partitions of other nodes through this one."""
+        self.consumer: ClientName | None = None
+        """None in the session of another node."""
+        self.restarts: dict[tuple[str, UUID, int], FetchRestarts] = {}
+        """The latest seeks back, by topic name, topic id and partition."""
         self._topics: dict[str | int, SessionTopic] = {}
         self._terms: object = None
 
@@ -187,6 +202,8 @@ class FetchSession:
                         wanted.leadership = UNCHECKED
                         if place.fetch_offset <= earlier.fetch_offset:
                             wanted.told_high_watermark = UNTOLD  # a replica passes over answers when epochs change
+                            if place.fetch_offset < earlier.fetch_offset:
+                                self._note_restart(wanted)
                 named[wanted] = None
             if not known:
                 del self._topics[key]
@@ -197,6 +214,17 @@ class FetchSession:
                 self._drop(wanted)
             if due:
                 self.due = {wanted: False for wanted in named if wanted in due}
+
+    def _note_restart(self, wanted: Wanted) -> None:
+        key = wanted.topic.name, wanted.topic.id, wanted.place.partition
+        restarts = self.restarts.pop(key, None)
+        if restarts is None or restarts.offset != wanted.place.fetch_offset:
+            restarts = FetchRestarts(wanted.place.fetch_offset)
+        restarts.count += 1
+        restarts.at = self.latest_fetch.at
+        self.restarts[key] = restarts
+        if len(self.restarts) > _MOST_RESTARTS:
+            del self.restarts[next(iter(self.restarts))]
 
     def forget(self, name: str, topic_id: UUID, index: int) -> None:
         topic = self._topics.get(name or topic_id.int)
@@ -288,6 +316,21 @@ class FetchSessions:
         """Least recently used first."""
         self._of_replicas: dict[int, int] = {}
         """The latest session of each node that replicates partitions from here."""
+        self._of_connections: dict[FetchSession, None] = {}
+
+    def open_for_connection(self, now: float) -> FetchSession:
+        """Returns a session without an id, which takes no slot. Call `close_for_connection` at its end."""
+        session = FetchSession(NO_SESSION, by_topic_id=False, now=now)
+        session.is_kept = True
+        self._of_connections[session] = None
+        return session
+
+    def close_for_connection(self, session: FetchSession) -> None:
+        del self._of_connections[session]
+        session.end()
+
+    def kept(self) -> list[FetchSession]:
+        return [*self._sessions.values(), *self._of_connections]
 
     def __len__(self) -> int:
         return len(self._sessions)

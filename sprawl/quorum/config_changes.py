@@ -20,7 +20,7 @@ from sprawl.config.definitions import (
     split_list,
     text_of,
 )
-from sprawl.config.groups import GROUP_DEFINITIONS, validate_group_config
+from sprawl.config.groups import GROUP_DEFINITIONS, MAX_DELAY, validate_group_config
 from sprawl.config.ignored_settings import custom_definition, inert_definitions
 from sprawl.config.listeners import TLS_STORES, plain_key
 from sprawl.config.share_groups import KEY_ORDER, RELEASE_BACKOFF_MODE
@@ -29,7 +29,7 @@ from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS, check_client_met
 from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.quorum.delay_topics import check_delay_settings, kept_delay_settings
-from sprawl.quorum.features import check_topic_settings, without_links
+from sprawl.quorum.features import DELAY_LIMITS, check_topic_settings, without_links
 from sprawl.quorum.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, MetadataImage
 from sprawl.quorum.mirrors import check_mirror_settings, kept_settings
 from sprawl.quorum.records import ConfigRecord, MetadataRecord
@@ -270,8 +270,10 @@ def _check_group(image: MetadataImage, static: BrokerConfig, name: str, wanted: 
         setting, reason = problem
         raise ApiError(ErrorCode.INVALID_CONFIG, f"{setting.removeprefix('group.')} {reason}")
     present = image.config(ConfigKind.GROUP, name)
-    for key in (KEY_ORDER, RELEASE_BACKOFF_MODE):
-        if wanted.get(key, "off") not in ("off", present.get(key)) and (old := without_links(image.brokers.values())):
+    older = dict.fromkeys((KEY_ORDER, RELEASE_BACKOFF_MODE), without_links(image.brokers.values()))
+    older[MAX_DELAY] = sorted(broker.id for broker in image.brokers.values() if DELAY_LIMITS not in broker.features)
+    for key, old in older.items():
+        if old and wanted.get(key, "off") not in ("off", present.get(key)):
             raise ApiError(
                 ErrorCode.UNSUPPORTED_VERSION,
                 f"Broker {', '.join(map(str, old))} runs an older version, which would ignore {key}: upgrade it first.",

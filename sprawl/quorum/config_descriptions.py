@@ -16,7 +16,7 @@ from typing import Final
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import ConfigType, Definition, text_of
-from sprawl.config.groups import GROUP_DEFINITIONS
+from sprawl.config.groups import GROUP_DEFINITIONS, MAX_DELAY
 from sprawl.config.ignored_settings import custom_definition, inert_definitions
 from sprawl.config.listeners import plain_key
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
@@ -257,7 +257,7 @@ def _broker_synonyms() -> dict[str, list[str]]:
 
 
 _BROKER_SYNONYMS: Final = _broker_synonyms()
-_GROUP_SYNONYMS: Final = {"streams.assignor.name": "group.streams.assignors"}
+_GROUP_SYNONYMS: Final = {MAX_DELAY: "sprawl.group.max.delay.ms", "streams.assignor.name": "group.streams.assignors"}
 """Group settings whose broker setting is not just the same name with the prefix `group.`."""
 _MIN_IN_SYNC: Final = "min.insync.replicas"
 _NODE_ID: Final = ("node.id", "broker.id")

@@ -68,6 +68,9 @@ TABLE_ERASURE: Final = "sprawl.table.erasure"
 """Brokers that obey `sprawl.table.erase.lag.ms` register with this feature."""
 _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
 
+DELAY_LIMITS: Final = "sprawl.delay.limits"
+"""Brokers that obey `sprawl.max.delay.ms` of groups register with this feature."""
+
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
 
@@ -90,6 +93,7 @@ REGISTERED: Final = {
     UNDELETE: (0, 1),
     SLOW_DISKS: (0, 1),
     TABLE_ERASURE: (0, 1),
+    DELAY_LIMITS: (0, 1),
     LINKS: (0, 2),
 }
 """The same, with features that turn themselves on. Clients cannot change their levels."""

@@ -21,9 +21,11 @@ from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
+from sprawl.contract.client_facts import ClientFactKind
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.runtime import Clock
 from sprawl.wire.dispatch import Handler, Later, Outcome, Postponed, RequestContext, Settled
 from sprawl_protocol.message import Response
@@ -48,7 +50,8 @@ _LEFT_MOST: Final = 10_000
 
 
 class RequestThrottle:
-    def __init__(self, quotas: ClientQuotas, sessions: FetchSessions, clock: Clock) -> None:
+    def __init__(self, quotas: ClientQuotas, sessions: FetchSessions, clock: Clock, journal: ClientJournal) -> None:
+        self._journal = journal
         self._quotas = quotas
         self._sessions = sessions
         self._now = clock.monotonic
@@ -124,6 +127,8 @@ class RequestThrottle:
         if not wait:
             return response
         self._mute(context, request, wait)
+        if isinstance(request, FetchRequest | ShareFetchRequest):
+            self._journal.note_request(ClientFactKind.THROTTLED, context)
         if response is not None and hasattr(response, "throttle_time_ms"):
             response.throttle_time_ms = math.ceil(wait * 1000)
         return response

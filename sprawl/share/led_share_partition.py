@@ -12,9 +12,11 @@ from collections.abc import Callable, Iterable, Sequence
 from math import isinf
 from typing import TYPE_CHECKING, Final
 
+from sprawl.contract.client_facts import LONGEST_NAME, ClientFact, ClientFactKind
 from sprawl.contract.deliveries import WaitingRecord
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import Watchers
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import InThread, without_thread
 from sprawl.share.dead_letter_queue import SendLetters
@@ -52,6 +54,7 @@ class LedSharePartition:
         settings: Callable[[], ShareSettings],
         clock: Clock,
         drop: Callable[[LedSharePartition], None],
+        journal: ClientJournal,
     ) -> None:
         """`drop` is called if another leader or an administrator has changed the state: it must be loaded again."""
         self.key: Final = key
@@ -62,6 +65,7 @@ class LedSharePartition:
         self._settings = settings
         self._clock = clock
         self._drop = drop
+        self._journal = journal
         self._records: SharePartition | QueuedSharePartition | None = None
         self._state_epoch = 0
         self._stored: tuple[RecordStateBatch, ...] = ()
@@ -323,6 +327,8 @@ class LedSharePartition:
                 _refuse(entries, self._refusal)
                 raise
             for write, stored in entries:
+                if write.released and (stored is None or problem is None):
+                    self._note_releases(write)
                 if stored is None and problem is not None:
                     self._unstored.append(write)
                     continue
@@ -345,6 +351,14 @@ class LedSharePartition:
                 self._write_later()
                 break
         self._writing = None
+
+    def _note_releases(self, write: StateWrite) -> None:
+        given_up = ClientFactKind.DEAD_LETTERED if write.dead_letters else ClientFactKind.DROPPED
+        for kind, count in ((ClientFactKind.RELEASED, write.released), (given_up, write.given_up)):
+            if count:
+                self._journal.note(
+                    ClientFact(kind, None, self.key.group_id[:LONGEST_NAME], self.partition.topic), count
+                )
 
     def _refuse_followers(self, problem: ApiError) -> None:
         """Records may end only because earlier ones of their keys were about to end, which has failed."""

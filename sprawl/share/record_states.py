@@ -133,6 +133,9 @@ class StateWrite:
 
     batches: list[RecordStateBatch] = field(default_factory=list)
     dead_letters: list[DeadLetters] = field(default_factory=list)
+    released: int = 0
+    given_up: int = 0
+    """Released records that have had their last delivery."""
 
 
 @dataclass(eq=False, slots=True)

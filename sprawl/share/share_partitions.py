@@ -9,6 +9,7 @@ from uuid import UUID
 
 from sprawl.quorum.features import DEAD_LETTERS_SINCE, SHARE_VERSION, check_share_groups, has_share_groups
 from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock
 from sprawl.share.dead_letter_queue import SendLetters
@@ -37,7 +38,9 @@ class SharePartitions:
         image: Callable[[], MetadataImage],
         clock: Clock,
         max_sessions: int,
+        journal: ClientJournal,
     ) -> None:
+        self._journal = journal
         self.sessions: Final = ShareSessions(max_sessions)
         self._router = router
         self._states = states
@@ -88,6 +91,7 @@ class SharePartitions:
             lambda: self.settings(key.group_id),
             self._clock,
             self._drop,
+            self._journal,
         )
         return share
 

@@ -76,8 +76,11 @@ def end_delivery(
 ) -> RecordState:
     """Adds the next state of acquired records to a write, with their dead letters. Returns this state."""
     event = _EVENTS[kind]
-    if event is RecordEvent.RELEASE and deliveries >= settings.delivery_limit:
-        event = RecordEvent.LAST_RELEASE
+    if event is RecordEvent.RELEASE:
+        write.released += end - first
+        if deliveries >= settings.delivery_limit:
+            write.given_up += end - first
+            event = RecordEvent.LAST_RELEASE
     state = state_after(RecordState.ACQUIRED, event)
     if state is RecordState.ARCHIVING and settings.has_dead_letter_queue:
         write.dead_letters.append(DeadLetters(first, end, deliveries, _REASONS[event]))

@@ -15,7 +15,7 @@ from sprawl.contract.diagnosis import (
     Level,
     Subject,
 )
-from sprawl.contract.verdicts import Verdict, VerdictKind
+from sprawl.contract.verdicts import Verdict, VerdictCause, VerdictKind
 from sprawl.operations.group_lags import group_lags
 from sprawl.reporting.alerts import AlertState
 from tests.alerts.staged import alert_of, verdict_of
@@ -24,6 +24,7 @@ from tests.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMemb
 
 HOT = verdict_of(VerdictKind.HOT_KEY, cause="one key", key="tenant-7")
 HELD = replace(HOT, kind=VerdictKind.OPEN_TRANSACTION, key=None, transactional_id="etl", command="txn describe etl")
+HELD = replace(HELD, causes=(VerdictCause(HELD.kind, "waits", command=HELD.command),))
 
 
 async def deny(api: Asked, kind: str, name: str, operation: str) -> None:

@@ -16,6 +16,7 @@ from sprawl.handlers.share_fetch import ShareFetchHandlers
 from sprawl.partitions.partition import Partition
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.share.partition_state import PartitionState, SharePartitionKey
 from sprawl.share.record_states import DeadLetterReason, DeadLetters, DeliverySettings
@@ -82,7 +83,14 @@ class Shared:
         self.image = MetadataImage("cluster", features={"share.version": 2}, configs={ConfigKind.GROUP: {"g": group}})
         clock = FakeClock()
         self.partitions = SharePartitions(
-            cast(Any, Router(led)), states.client, self, ShareSettings(settings), lambda: self.image, clock, 10
+            cast(Any, Router(led)),
+            states.client,
+            self,
+            ShareSettings(settings),
+            lambda: self.image,
+            clock,
+            10,
+            ClientJournal(float),
         )
         self.handlers = ShareFetchHandlers(
             self.partitions,

@@ -12,6 +12,7 @@ from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.quotas.rates import Windows
 from sprawl.quotas.request_throttle import RequestThrottle
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.security.access import Principal
 from sprawl.wire.dispatch import Postponed, RequestContext
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse
@@ -24,7 +25,9 @@ class Clients:
         self.now = 0.0
         quotas = ClientQuotas(Windows(), Windows())
         quotas.update({frozenset({("client-id", "app")}): {QuotaKey.PRODUCED_BYTES: 100.0}})
-        self.throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, self))
+        self.throttle = RequestThrottle(
+            quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, self), ClientJournal(float)
+        )
 
     def monotonic(self) -> float:
         return self.now

@@ -10,6 +10,7 @@ from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.quotas.rates import Windows
 from sprawl.quotas.request_throttle import RequestThrottle
+from sprawl.reporting.client_journal import ClientJournal
 from sprawl.security.access import Principal
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.messages import ShareFetchRequest, ShareFetchResponse
@@ -26,7 +27,7 @@ class Clock:
 def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
     clock, quotas = Clock(), ClientQuotas(Windows(), Windows())
     quotas.update({frozenset({("user", "alice")}): {QuotaKey.FETCHED_BYTES: 100.0}})
-    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock))
+    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock), ClientJournal(float))
     context = RequestContext(2, "app", "", Principal("User", "alice"), "PLAINTEXT", 1)
 
     def fetch() -> ShareFetchResponse:

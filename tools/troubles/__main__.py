@@ -3,6 +3,8 @@
 All groups have one coordinator. It is killed a minute after the applications start, and then started again. Only
 warnings after that count.
 
+The limit of delays is two minutes.
+
 Exit code 0: each cause was a warning within five minutes of the start, and no healthy group had a warning.
 """
 
@@ -34,6 +36,7 @@ _KILL_SECONDS: Final = 60.0
 _LOOK_SECONDS: Final = 5.0
 _SETTINGS: Final = (
     "offsets.topic.num.partitions=1",
+    "sprawl.group.max.delay.ms=120000",
     "log.retention.check.interval.ms=10000",
     "remote.log.storage.system.enable=true",
     "diskless.storage.system.enable=true",
@@ -60,7 +63,7 @@ _CAUSES: Final = {
 }
 """The kinds of warnings that each role must get."""
 _SLOW_SHARE: Final = "mailer-java"
-"""Advice counts for this group, because growing lag becomes a warning only after five minutes."""
+"""Advice counts for this group, because its delay grows too slowly to pass the limit."""
 _SHARE_CAUSES: Final = {
     ("archiver-java", "about-to-lose"),
     ("archiver-java", "lost"),

@@ -1,6 +1,7 @@
-"""The health of groups: one verdict for each group and topic.
+"""The health of groups: one verdict for each group and topic. The symptom alerts, and the causes only explain.
 
-Read `judge.py` first: it decides from the `facts.py` of successive looks, and has no I/O and no clock. `causes.py`
-and `losses.py` have its rules, `progress.py` and `member_stays.py` its memory. `countdown.py` tells when retention
-deletes a record, and `contract/verdicts.py` has the result. `sprawl.collectors.group_health` collects the facts.
+Read `judge.py` first: it decides from the `facts.py` of successive looks, and has no I/O and no clock. `symptom.py`
+measures the delay against its limit, at the offsets that `positions.py` chooses. `known_causes.py` and `causes.py`
+explain it, and `losses.py` adds deleted records. `progress.py` and `member_stays.py` are their memory.
+`contract/verdicts.py` has the result. `sprawl.collectors.group_health` collects the facts.
 """

@@ -6,6 +6,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from sprawl.contract.client_facts import ClientName
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
 from sprawl.groups.consumer.members import JOINING, ConsumerHeartbeat
@@ -13,13 +14,15 @@ from sprawl.groups.deadlines import session_of
 from sprawl.groups.health.facts import GroupEvent, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched
 from sprawl.groups.shard import AnyGroup
 from sprawl.groups.share.group import ShareGroup
+from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat
 from sprawl.groups.subscription import assigned_partitions
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.reporting.client_journal import ClientJournal
 
 _MOST_EVENTS: Final = 10_000
-_LONGEST_TEXT: Final = 200
+_LONGEST_TEXT: Final = 250
 _SILENT_MS: Final = 60_000
 
 
@@ -29,8 +32,12 @@ class GroupActivity:
     def __init__(self) -> None:
         self._events: deque[tuple[str, GroupEvent]] = deque(maxlen=0)
         self._now: Callable[[], float] = float
+        self._committers: dict[tuple[str, str, str], None] = {}
+        self.journal = ClientJournal(self._now)
+        """Takes the refusals of members and commits."""
 
-    def watch(self, now: Callable[[], float]) -> None:
+    def watch(self, now: Callable[[], float], journal: ClientJournal) -> None:
+        self.journal = journal
         self._events = deque(maxlen=_MOST_EVENTS)
         self._now = now
 
@@ -42,17 +49,33 @@ class GroupActivity:
         self._events.append((group_id, MemberLeft(self._now(), connection, member_id, reason[:_LONGEST_TEXT])))
 
     def heartbeat(
-        self, group_id: str, connection: int, member_id: str, beat: ConsumerHeartbeat | StreamsHeartbeat
+        self,
+        group_id: str,
+        connection: int,
+        member_id: str,
+        beat: ConsumerHeartbeat | StreamsHeartbeat | ShareHeartbeat,
     ) -> None:
         """Notes an accepted heartbeat by which a member joins or leaves."""
         if beat.epoch == JOINING:
-            timeout_ms = beat.rebalance_timeout_ms or 0
+            timeout_ms = 0 if isinstance(beat, ShareHeartbeat) else beat.rebalance_timeout_ms or 0
             self.joined(group_id, connection, member_id, beat.client_id, beat.client_host, timeout_ms)
         elif beat.epoch < JOINING:
             self.left(group_id, connection, member_id)
 
     def fetched_offsets(self, group_id: str, connection: int) -> None:
         self._events.append((group_id, OffsetsFetched(self._now(), connection)))
+
+    def committed_without_member(self, group_id: str, client: str, host: str) -> None:
+        if len(self._committers) < (self._events.maxlen or 0):
+            self._committers[group_id, client[:_LONGEST_TEXT], host] = None
+
+    def take_committers(self) -> Mapping[str, Sequence[ClientName]]:
+        """Returns the consumers with `assign()` that have committed since the last call, by group."""
+        by_group: defaultdict[str, list[ClientName]] = defaultdict(list)
+        for group_id, client, host in self._committers:
+            by_group[group_id].append(ClientName.of(client, host))
+        self._committers.clear()
+        return by_group
 
     def take(self) -> Mapping[str, Sequence[GroupEvent]]:
         """Returns the events since the last call, by group."""

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec import Struct
 
+from sprawl.contract.client_facts import ClientName, CountedFact, FetchPosition
 from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
 
@@ -38,6 +39,8 @@ class PartitionLag(Struct, frozen=True, gc=False):
     """None if the leader was not asked, or has not answered."""
     arrivals: ExpectedArrivals | None = None
     """Known only with `unread`."""
+    is_fetched: bool = False
+    """True if `committed` is the fetch position of a group that does not commit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,3 +101,16 @@ class GroupFacts:
     is_streams: bool = False
     chooses_partitions: bool = False
     """True for consumers that call `assign()`. They commit, but are no members."""
+    limit_seconds: float | None = 900.0
+    """The longest delay that the settings allow; None: any."""
+    has_own_limit: bool = False
+    committers: Sequence[ClientName] = ()
+    """Consumers that have committed since the last look without being members."""
+    journal: Sequence[CountedFact] = ()
+    """Facts about the group and its clients, from all nodes."""
+    positions: Mapping[tuple[str, int], FetchPosition] = field(default_factory=dict)
+    """Fetch positions by topic and partition, if the judge has asked for them."""
+    age_of: Callable[[str, int, int], float] = lambda topic, partition, offset: 0.0
+    """Returns the least time for which a record has been in the log."""
+    overloaded: Mapping[str, Sequence[int]] = field(default_factory=dict)
+    """Overloaded leaders of partitions in which the group is behind, by topic."""

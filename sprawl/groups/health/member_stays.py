@@ -12,11 +12,13 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
+from sprawl.contract.verdicts import MemberChange, MemberChangeKind
 from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft
 
 _MOST_STAYS: Final = 100
 _KEPT_SECONDS: Final = 6 * 3600.0
 _SHORT_SECONDS: Final = 600.0
+_APART_SECONDS: Final = 5.0
 _POLL_REASON: Final = "poll timeout"
 """Words in the reason that Java's consumer gives when it exceeds `max.poll.interval.ms`."""
 
@@ -36,13 +38,31 @@ class MemberStay:
 
     @property
     def is_surely_slow(self) -> bool:
-        return self.blames_poll or (self.has_returned and self.ended - self.began >= 0.9 * self.member.poll_seconds)
+        has_rejoined = self.has_left and self.has_returned
+        return self.blames_poll or (has_rejoined and self.ended - self.began >= 0.9 * self.member.poll_seconds)
 
     @property
     def is_slow(self) -> bool:
         """Returns True if the stay seems to have ended by `max.poll.interval.ms`."""
         limit = self.member.poll_seconds
         return self.is_surely_slow or (self.has_left and 0.9 * limit <= self.ended - self.began <= 1.5 * limit)
+
+    @property
+    def has_lost_session(self) -> bool:
+        """Returns True if the coordinator has removed a member whose process lived on."""
+        return self.has_returned and not self.has_left
+
+    def follows(self, earlier: MemberStay) -> bool:
+        """A process that crashes is often started again before its session ends."""
+        return self.began >= (earlier.ended if earlier.has_left else earlier.began + _APART_SECONDS)
+
+    def departure(self, now: float, wall_ms: int) -> MemberChange:
+        kind = MemberChangeKind.LEFT if self.has_left else MemberChangeKind.TIMED_OUT
+        return self.change(MemberChangeKind.STOPPED_POLLING if self.is_surely_slow else kind, now, wall_ms)
+
+    def change(self, kind: MemberChangeKind, now: float, wall_ms: int) -> MemberChange:
+        seconds_ago = now - (self.began if kind is MemberChangeKind.JOINED else self.ended)
+        return MemberChange(kind, wall_ms - int(seconds_ago * 1000), self.member.client, self.member.host.lstrip("/"))
 
 
 class MemberStays:
@@ -73,6 +93,21 @@ class MemberStays:
         while self._past and facts.now - self._past[0].ended > _KEPT_SECONDS:
             self._past.popleft()
 
+    @property
+    def latest(self) -> MemberStay | None:
+        """Returns the stay that has ended last."""
+        return self._past[-1] if self._past else None
+
+    def changes(self, now: float, wall_ms: int) -> list[MemberChange]:
+        """Returns the joins and departures that this coordinator has seen, the latest last."""
+        stays = (*self._past, *self._present.values())
+        joins = [stay.change(MemberChangeKind.JOINED, now, wall_ms) for stay in stays if stay.began > -inf]
+        departures = [stay.departure(now, wall_ms) for stay in self._past]
+        return sorted([*joins[-_MOST_STAYS:], *departures], key=lambda change: change.at)
+
+    def lost_sessions(self, since: float) -> list[MemberStay]:
+        return [stay for stay in self._past if stay.has_lost_session and stay.ended >= since]
+
     def slow(self, now: float) -> list[MemberStay]:
         """Returns the stays that have lately ended by `max.poll.interval.ms`, the latest last."""
         return [stay for stay in self._past if stay.is_slow and now - stay.ended <= slow_window(stay)]
@@ -81,8 +116,9 @@ class MemberStays:
         """Returns short stays that followed one another since a time. Members that run side by side count once."""
         chain: list[MemberStay] = []
         for stay in self._past:
-            follows = stay.began >= (chain[-1].ended if chain else since)
-            if follows and stay.ended - stay.began <= _SHORT_SECONDS and not stay.is_surely_slow:
+            follows = stay.follows(chain[-1]) if chain else stay.began >= since
+            has_lived_on = stay.is_surely_slow or stay.has_lost_session
+            if follows and stay.ended - stay.began <= _SHORT_SECONDS and not has_lived_on:
                 chain.append(stay)
         return chain
 

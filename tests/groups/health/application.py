@@ -9,6 +9,7 @@ from itertools import count
 
 from msgspec import structs
 
+from sprawl.contract.client_facts import ClientName, CountedFact, FetchPosition
 from sprawl.contract.diagnosis import (
     Level,
 )
@@ -26,9 +27,12 @@ from sprawl.groups.health.facts import (
 )
 from sprawl.groups.health.judge import GroupJudge
 from sprawl.groups.health.losses import UnreadLoss
+from sprawl.groups.history import GroupHistory, HistoryRecord
+from sprawl.groups.records import decode, encode
 
 STEP = 10
 MINUTE, HOUR, DAY = 60, 3600, 86_400
+CLIENT = ClientName("app", "10.0.0.1")
 
 
 @dataclass
@@ -75,10 +79,22 @@ class Application:
         self.warnings: list[tuple[float, Verdict]] = []
         self._kind = kind
         self._numbers = count(1)
+        self.limit: float | None = 15 * MINUTE
+        self.journal: list[CountedFact] = []
+        self.fetch_offset: Callable[[ModelLog], float] | None = None
+        """Returns the fetch position of members; None: no node knows it."""
+        self.subscription = "orders"
+        self.troubles: list[tuple[float, Verdict]] = []
+        """Verdicts that are warnings or advice."""
+        self._judge = GroupJudge("billing")
         self.change_coordinator()
 
+    @property
+    def history(self) -> GroupHistory:
+        return self._judge.history
+
     def change_coordinator(self) -> None:
-        self._judge = GroupJudge("billing")
+        self._judge = GroupJudge("billing", decode(*encode(HistoryRecord("billing", self.history))).history)
         self._wanted_keys: list[tuple[str, int]] = []
         self.events.clear()
 
@@ -111,6 +127,8 @@ class Application:
             self._wanted_keys = judgement.wanted_keys
             self.losses += judgement.losses
             (self.verdict,) = judgement.verdicts
+            if self.verdict.level in (Level.WARNING, Level.ADVICE):
+                self.troubles.append((self.now, self.verdict))
             if self.verdict.level is Level.WARNING:
                 self.warnings.append((self.now, self.verdict))
         return self.verdict
@@ -149,11 +167,23 @@ class Application:
             int(self.now * 1000),
             {"orders": list(self._lags())},
             members,
-            frozenset({"orders"} if members else ()),
+            frozenset({self.subscription} if members else ()),
             {"orders": self.unanswered} if self.unanswered else {},
             self.events,
+            limit_seconds=self.limit,
+            journal=self.journal,
+            positions={
+                ("orders", index): FetchPosition(CLIENT, "orders", index, int(self.fetch_offset(log)))
+                for index, log in enumerate(self.logs)
+                if self.fetch_offset and self.members
+            },
+            age_of=self._age_of,
             **self._kind,
         )
+
+    def _age_of(self, _: str, partition: int, offset: int) -> float:
+        log = self.logs[partition]
+        return self.now - log.arrival(offset) if offset < int(log.end) else 0.0
 
     def _lags(self) -> Iterator[PartitionLag]:
         for index, log in enumerate(self.logs):

@@ -15,7 +15,7 @@ from sprawl.contract.diagnosis import (
     Level,
 )
 from sprawl.contract.unread import KeySample, NextRecord, OpenTransaction, ReaderReset
-from sprawl.contract.verdicts import Verdict, VerdictKind
+from sprawl.contract.verdicts import SuspectOffsets, Verdict, VerdictKind
 from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
 from tests.alerts.staged import holding, verdict_of
@@ -38,11 +38,12 @@ def names(verdict: Verdict, *evidence: object) -> bool:
     return all(re.search(rf"\b{re.escape(str(value))}(?!\w)", verdict.cause) for value in evidence)
 
 
-def only_warning(app: Application, kind: VerdictKind, since: float = 0.0) -> Verdict:
-    """Returns the latest verdict, if all warnings were of this kind, and the first came within five minutes."""
-    assert {verdict.kind for _, verdict in app.warnings} == {kind}
-    assert app.warnings[0][0] - since <= 5 * MINUTE
-    assert app.verdict == app.warnings[-1][1]
+def only_cause(app: Application, kind: VerdictKind, since: float = 0.0) -> Verdict:
+    """Returns the latest verdict, if this cause was shown within five minutes, and all warnings were of its kind."""
+    assert {verdict.kind for _, verdict in app.warnings} <= {kind}
+    assert min(at for at, verdict in app.troubles if verdict.kind is kind) - since <= 5 * MINUTE
+    assert [cause.kind for cause in app.verdict.causes] == [kind]
+    assert app.verdict.level is (Level.WARNING if app.verdict.behind_seconds > app.limit else Level.ADVICE)
     of_groups = [name for name, rule in RULES.items() if rule.kind.check is DoctorCheck.LAG]
     assert sum(len(holding(name, {"health.warnings()": [verdict_of(kind)]})) for name in of_groups) == 1
     return app.verdict
@@ -53,7 +54,7 @@ def only_warning(app: Application, kind: VerdictKind, since: float = 0.0) -> Ver
 
 @pytest.mark.parametrize("killed", [False, True])
 @pytest.mark.parametrize("moves", [False, True], ids=["one coordinator", "two"])
-def test_a_consumer_that_crashes_at_one_record_is_shown_this_record(killed: bool, moves: bool) -> None:
+def test_a_consumer_that_crashes_at_one_record_is_shown_the_suspect_records(killed: bool, moves: bool) -> None:
     app = Application(10)
     app.logs[0].readable = 200
     for start in range(20):
@@ -63,9 +64,10 @@ def test_a_consumer_that_crashes_at_one_record_is_shown_this_record(killed: bool
         app.run(20)
         if moves and start == 1:
             app.change_coordinator()
-    verdict = only_warning(app, VerdictKind.CRASH_LOOP)
+    verdict = only_cause(app, VerdictKind.CRASH_LOOP)
     assert names(verdict, 18 if moves else 19, 200, "orders-0")
-    assert verdict.command == "sprawl-admin topic consume orders --partition 0 --from 200 --count 1"
+    assert verdict.command == "sprawl-admin topic consume orders --partition 0 --from 200 --count 500"
+    assert (verdict.causes[0].is_guess, verdict.causes[0].offsets) == (True, (SuspectOffsets(0, 200, 699),))
     app.logs[0].readable = float("inf")
     app.join()
     assert app.run(20).kind is VerdictKind.WELL
@@ -90,7 +92,7 @@ def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, move
     if moves:
         app.change_coordinator()
     app.run(3 * MINUTE)
-    verdict = only_warning(app, VerdictKind.STALLED_PARTITION)
+    verdict = only_cause(app, VerdictKind.STALLED_PARTITION)
     owner = 1 if members == 1 else 5
     assert names(verdict, "orders-4", 20, "5 minutes", f"m{owner}", f"10.0.0.{owner}")
     assert verdict.command == f"sprawl-admin group rebalance billing --member m{owner}"
@@ -104,7 +106,7 @@ def test_members_that_exceed_their_poll_interval_are_no_crash_loop(limit: int, r
         app.run(limit)
         app.leave(member, reason)
         app.run(10)
-    verdict = only_warning(app, VerdictKind.SLOW_POLL)
+    verdict = only_cause(app, VerdictKind.SLOW_POLL)
     assert "max.poll.records" in verdict.step
 
 
@@ -113,7 +115,7 @@ def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float,
     app = running(8.5, 0.5, 0.5, 0.5, members=4, speed=4)
     app.logs[0].keys = KeySample("tenant-7", share)
     app.run(6 * MINUTE)
-    verdict = only_warning(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
+    verdict = only_cause(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
     if kind is VerdictKind.HOT_KEY:
         assert names(verdict, "81%")
         assert (verdict.key, "tenant-7" in verdict.cause) == ("tenant-7", False)
@@ -128,7 +130,7 @@ def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
         transaction = OpenTransaction(7, "etl", "loader on 10.0.0.9", age, 900)
         log.told = {"stable": log.committed, "open_producer": 7, "transaction": transaction}
         app.run(10)
-    verdict = only_warning(app, VerdictKind.OPEN_TRANSACTION, MINUTE)
+    verdict = only_cause(app, VerdictKind.OPEN_TRANSACTION, MINUTE)
     assert names(verdict, "loader", "10.0.0.9", "5 minutes", "10 minutes")
     assert (verdict.transactional_id, verdict.command) == ("etl", "sprawl-admin txn describe etl")
 
@@ -145,15 +147,15 @@ def test_a_group_behind_an_open_transaction_is_told_its_id_and_end() -> None:
 def test_more_consumers_are_advised_only_if_partitions_are_left(members: int, more: dict, kind: VerdictKind) -> None:
     app = running(*[10] * 6, members=members, speed=7, **more)
     app.run(HOUR)
-    only_warning(app, kind, since=MINUTE)
-    assert len(app.warnings) >= 54 * 6, "the warning does not come and go"
+    only_cause(app, kind, since=MINUTE)
+    assert len(app.warnings) == (HOUR - app.warnings[0][0]) / 10 + 1, "the warning does not come and go"
 
 
 def test_one_slow_member_is_named() -> None:
     app = running(*[10] * 6, members=3)
     app.members[1].speed = 10
     app.run(10 * MINUTE)
-    assert names(only_warning(app, VerdictKind.SLOW_MEMBER, since=MINUTE), "m2")
+    assert names(only_cause(app, VerdictKind.SLOW_MEMBER, since=MINUTE), "m2")
 
 
 def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_afterwards() -> None:
@@ -221,6 +223,7 @@ def test_a_nightly_job_is_idle_and_then_catches_up() -> None:
 @pytest.mark.parametrize("killed", [False, True])
 def test_rolling_deployments_are_no_trouble(speed: float, killed: bool) -> None:
     app = Application(*[5] * 6)
+    app.limit = app.limit if speed == 1000 else DAY
     app.run(HOUR)
     for _ in range(3):
         app.join(speed)
@@ -234,6 +237,7 @@ def test_rolling_deployments_are_no_trouble(speed: float, killed: bool) -> None:
             app.join(speed)
             app.run(30)
     assert not app.warnings
+    assert VerdictKind.CRASH_LOOP not in {verdict.kind for _, verdict in app.troubles}
 
 
 def test_a_job_that_has_just_begun_is_not_paused() -> None:
@@ -243,8 +247,9 @@ def test_a_job_that_has_just_begun_is_not_paused() -> None:
     assert app.run(30).level is Level.OK
 
 
-def test_a_paused_consumer_is_only_advice() -> None:
+def test_a_pause_within_the_limit_is_only_advice() -> None:
     app = running(daily, daily, daily, members=2, retention=7 * DAY)
+    app.limit = 4 * HOUR
     app.run(HOUR)
     for member in app.members:
         member.speed = 0
@@ -293,7 +298,7 @@ def test_markers_and_aborted_records_are_nothing_to_wait_for() -> None:
 def test_a_task_of_kafka_streams_may_restore_its_state() -> None:
     app = running(5, 5, is_streams=True)
     app.logs[1].readable = 0
-    app.run(20 * MINUTE)
+    assert "may still be starting" in app.run(14 * MINUTE).cause
     assert not app.warnings
 
 
@@ -320,8 +325,8 @@ def test_a_group_that_was_abandoned_long_ago_raises_nothing(days: int, retention
     assert (app.warnings, app.losses) == ([], [])
 
 
-@pytest.mark.parametrize(("killed", "level"), [(True, Level.WARNING), (False, Level.ADVICE)])
-def test_a_group_that_restarts_before_its_first_commit_is_named(killed, level):
+@pytest.mark.parametrize("killed", [True, False])
+def test_a_group_that_restarts_before_its_first_commit_is_named(killed):
     judge, verdicts = GroupJudge("billing"), []
     lags = {"orders": [PartitionLag("billing", "orders", 0, None, 10, None, 0, 10)]}
     for start in range(4):
@@ -331,4 +336,4 @@ def test_a_group_that_restarts_before_its_first_commit_is_named(killed, level):
         left = [] if killed else [MemberLeft(now + 20, start, member.id)]
         judge.judge(GroupFacts(now + 20, 0, {}, events=left))
     assert [verdict.kind for verdict in verdicts] == [VerdictKind.UNKNOWN] * 3 + [VerdictKind.CRASH_LOOP]
-    assert verdicts[-1].level is level
+    assert verdicts[-1].level is Level.ADVICE

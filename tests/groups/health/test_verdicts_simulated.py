@@ -1,4 +1,4 @@
-"""Eight troubles on three simulated nodes are named within five minutes, although their coordinator changes."""
+"""Troubles on three simulated nodes are named within five minutes, although their coordinator changes."""
 
 from __future__ import annotations
 
@@ -28,6 +28,7 @@ SETTINGS = {
     "transaction.state.log.num.partitions": "1",
     "log.retention.check.interval.ms": "10000",
     "leader.imbalance.check.interval.seconds": "3600",
+    "sprawl.group.max.delay.ms": "180000",
     "sprawl.routing": "any",
 }
 SHORT = {"retention.ms": "100000", "segment.ms": "20000"}
@@ -50,7 +51,9 @@ CAUSES = {
     "reports": VerdictKind.SLOW_POLL,
     "scoring": VerdictKind.HOT_KEY,
     "ledger": VerdictKind.OPEN_TRANSACTION,
+    "mailer": VerdictKind.STOPPED,
     "healthy": VerdictKind.WELL,
+    "cache": VerdictKind.WELL,
 }
 HEALTH = "sprawl.groups.health"
 BUGS = {
@@ -65,13 +68,18 @@ BUGS = {
         "only long stays are restarts", f"{HEALTH}.member_stays:MemberStays.restarts", "<= _SHORT", ">= _SHORT"
     ),
     "shipping": Mutant(
-        "member at the end is busy", f"{HEALTH}.causes:TopicCase._stalled", "part in working}", "part in keeping_up}"
+        "member at the end is busy",
+        f"{HEALTH}.causes:TopicCase._stalled",
+        "part in working}",
+        "part in self.partitions}",
     ),
     "reports": Mutant("poll interval in milliseconds", f"{HEALTH}.activity:GroupActivity.joined", " / 1000", ""),
+    "mailer": Mutant("history not loaded", "sprawl.groups.shard:Shard.replay", "self.apply_history(record)", "pass"),
+    "cache": Mutant("no fetch positions", f"{HEALTH}.judge:GroupJudge.wants_positions", "may_fetch and", "False and"),
     "scoring": Mutant("keys never sampled", f"{HEALTH}.judge:GroupJudge.judge", "case.wanted_keys", "[]"),
     "ledger": Mutant(
         "open records count as readable",
-        f"{HEALTH}.causes:TopicCase._open_transaction",
+        f"{HEALTH}.causes:TopicCase._waits_for_transaction",
         "< unread.stable",
         "<= unread.stable",
     ),
@@ -185,6 +193,19 @@ class Stage:
         )
         await member.read(lambda _: (max(2 * self.written, self.jump[1] + 1),))
 
+    async def mailer(self) -> None:
+        """Is killed, and its session ends at the first coordinator."""
+        await Member(self.world, "mailer", "invoices").commit(0)
+
+    async def cache(self) -> None:
+        """Fetches, and never commits."""
+        member = Member(self.world, "cache", "sales")
+        while True:
+            await member.beat()
+            place = m.FetchPartition(partition=0, fetch_offset=2 * self.written, partition_max_bytes=1000)
+            await member.ask(m.FetchRequest(topics=[m.FetchTopic(topic="sales", partitions=[place])]), 11)
+            await asyncio.sleep(STEP)
+
     async def billing(self) -> None:
         while True:
             member = Member(self.world, "billing", "invoices")
@@ -222,6 +243,8 @@ class Stage:
             self.produce(),
             self.audit(),
             self.indexer(),
+            self.mailer(),
+            self.cache(),
             self.billing(),
             self.reports(),
             Member(self.world, "shipping", "parcels").read(lambda _: (2 * self.written, 2)),
@@ -287,7 +310,7 @@ def test_troubles_are_named_on_three_nodes(monkeypatch: pytest.MonkeyPatch) -> N
     verdicts, alerts, events, jump = staged(monkeypatch)
     assert {group: verdict.kind for group, verdict in verdicts.items()} == CAUSES
     assert (verdicts["scoring"].key, verdicts["ledger"].transactional_id) == ("tenant-7", "etl")
-    assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy"}
+    assert {subject.split("/")[0] for subject in alerts} >= verdicts.keys() - {"healthy", "cache"}
     (refused,) = (alert for alert in alerts.values() if alert.kind == "SprawlProducerRefused")
     assert refused.subject.startswith("photos/")
     assert "max.message.bytes" in refused.text
