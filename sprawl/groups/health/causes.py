@@ -83,7 +83,7 @@ class TopicCase:
         self.wanted_keys: list[tuple[str, int]] = []
         """Partitions that stand out. The next look should have a sample of their keys."""
         self.partitions = [progress.partitions[lag.partition] for lag in facts.partitions.get(topic, ())]
-        self.behind = sorted(filter(_is_behind, self.partitions), key=lambda part: -(part.lag.seconds or 0.0))
+        self.behind = sorted(filter(self._is_behind, self.partitions), key=lambda part: -(part.lag.seconds or 0.0))
         """The partition with the oldest unread record comes first."""
         self.members = facts.members if topic in facts.subscribed else ()
         may_read = bool(self.members) or facts.chooses_partitions or self.now - stays.changed_at < BEHIND_SECONDS
@@ -97,6 +97,15 @@ class TopicCase:
         self.is_retired = symptom.is_retired(facts) and not self._refusals
         """True if no consumer is expected. A consumer that is refused often leaves in order, too."""
         self._limit = None if self.is_retired else symptom.limit(facts)
+
+    def _is_behind(self, part: PartitionProgress) -> bool:
+        """One offset alone may be a marker, or a record whose own offset the consumer has committed, as many do."""
+        lag = part.lag
+        if not lag.records or (lag.seconds or 0.0) < BEHIND_SECONDS or _has_only_aborted(lag):
+            return False
+        position = self.facts.positions.get((self.topic, lag.partition))
+        is_fetched = position is not None and position.offset >= lag.end and position.idle_seconds < _FAR_SECONDS
+        return lag.records > 1 or (lag.unread is not None and not is_fetched)
 
     def _still_seconds(self) -> float:
         """Returns the longest time without progress in a partition, also before this coordinator's first look."""
@@ -511,11 +520,6 @@ class TopicCase:
         if times:
             return (self.facts.wall_ms - max(times)) / 1000
         return self.now - max((part.moved_at for part in self.partitions), default=self.now)
-
-
-def _is_behind(part: PartitionProgress) -> bool:
-    lag = part.lag
-    return lag.records > 0 and (lag.seconds or 0.0) >= BEHIND_SECONDS and not _has_only_aborted(lag)
 
 
 def _has_record(lag: PartitionLag) -> bool:

@@ -15,7 +15,7 @@ from tests.alerts.staged import holding, verdict_of
 from tests.groups.health.application import CLIENT, DAY, HOUR, MINUTE, Application
 
 
-def service(*rates: float, minutes: int = 5, speed: float = 1000, **more: bool) -> Application:
+def service(*rates: float, minutes: float = 5, speed: float = 1000, **more: bool) -> Application:
     app = Application(*rates or [1], **more)
     app.join(speed)
     app.run(minutes * MINUTE)
@@ -70,8 +70,8 @@ def test_a_short_life_or_a_move_is_no_dead_service(moves: bool) -> None:
     assert not app.troubles
 
 
-@pytest.mark.parametrize("minutes", [0, 5])
-def test_a_consumer_that_hangs_has_not_left_in_order_although_its_library_fetches(minutes: int) -> None:
+@pytest.mark.parametrize("minutes", [0.2, 5])
+def test_a_consumer_that_hangs_has_not_left_in_order_although_its_library_fetches(minutes: float) -> None:
     app = service(minutes=minutes)
     app.fetch_offset = lambda log: log.end
     app.members[0].speed = 0
@@ -182,6 +182,15 @@ def test_a_process_that_outlives_its_sessions_is_no_crash_loop() -> None:
         app.join(0, connection=1)
         app.run(20)
     assert causes(app) == [VerdictKind.SESSION_EXPIRED]
+
+
+@pytest.mark.parametrize(("fetched", "level"), [(100, Level.OK), (99, Level.WARNING)])
+def test_a_consumer_may_commit_the_offset_of_its_last_record(fetched: int, level: Level) -> None:
+    app = Application(lambda now: now <= 100)
+    app.logs[0].readable = 99
+    app.fetch_offset = lambda _: fetched
+    app.join()
+    assert app.run(20 * MINUTE).level is level
 
 
 def test_two_troubles_are_both_shown() -> None:
