@@ -5,6 +5,7 @@ from __future__ import annotations
 import random
 from typing import Any, cast
 
+from sprawl.contract.client_facts import ClientFactKind
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
@@ -27,7 +28,8 @@ class Clock:
 def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
     clock, quotas = Clock(), ClientQuotas(Windows(), Windows())
     quotas.update({frozenset({("user", "alice")}): {QuotaKey.FETCHED_BYTES: 100.0}})
-    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock), ClientJournal(float))
+    journal = ClientJournal(clock.monotonic)
+    throttle = RequestThrottle(quotas, FetchSessions(1, 60.0, random.Random(1)), cast(Any, clock), journal)
     context = RequestContext(2, "app", "", Principal("User", "alice"), "PLAINTEXT", 1)
 
     def fetch() -> ShareFetchResponse:
@@ -48,5 +50,6 @@ def test_a_member_over_its_quota_keeps_its_records_and_gets_no_others() -> None:
     over = fetch()
     assert (size(over), over.throttle_time_ms > 0, context.mute_seconds > 0) == (1000, True, True)
     assert size(fetch()) == 0
+    assert [(entry.fact.kind, entry.count) for entry in journal.facts()] == [(ClientFactKind.THROTTLED, 2)]
     clock.now = 30.0
     assert size(fetch()) == 1000
