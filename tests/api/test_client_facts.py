@@ -68,7 +68,7 @@ async def test_a_share_group_that_gives_up_records_warns_unless_its_limit_is_off
     async with asked(tmp_path) as api:
 
         async def configure(settings: dict[str, str]) -> None:
-            assert (await api.ask("PATCH", "/v1/groups/mail/configs", {"set": settings}))[0] == 204
+            assert (await api.ask("PATCH", "/v1/groups/mail/configs", settings))[0] == 204
 
         await api.world.create("orders")
         await api.world.produce("orders", 10)

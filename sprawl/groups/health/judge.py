@@ -176,7 +176,7 @@ class GroupJudge:
         stay = self.stays.latest
         if stay is None or (facts.members and stay.ended < self._looked_at - SETTLING_SECONDS):
             return MemberChange(MemberChangeKind.UNKNOWN, facts.wall_ms)
-        if stay.has_left and stay.member.poll_seconds:
+        if stay.has_left and 0 < 0.9 * stay.member.poll_seconds <= stay.ended - stay.began:
             stay.blames_poll |= _has_hung(memory, stay.member.poll_seconds, facts.now)
         return stay.departure(facts.now, facts.wall_ms)
 

@@ -23,6 +23,7 @@ from sprawl.groups.consumer.records import (
     TargetEpochRecord,
     TargetRecord,
 )
+from sprawl.groups.history import DelayPeak, GroupHistory, HistoryRecord, TopicHistory
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord
 from sprawl.groups.requests import Instant, StoredGroup, StoredMember
@@ -109,6 +110,7 @@ def _sample_groups(rng: Random) -> bytes:
         OffsetRecord("group", "topic", 1, CommittedOffset(42, 5, "note", NOW_MS)),
         OffsetRecord("old", "topic", 1, CommittedOffset(42, 5, "note", NOW_MS, expires_ms=NOW_MS)),
         GroupRecord("group", StoredGroup("consumer", 3, "range", "member", NOW_MS, (member,))),
+        HistoryRecord("group", GroupHistory({"topic": TopicHistory(NOW_MS, peaks=(DelayPeak(900, NOW_MS),))})),
         GroupEpochRecord("new", GroupEpoch(3, 99)),
         MemberRecord("new", "member", MemberDetails(topics=frozenset({"topic"}), regex="t.*", assignor="uniform")),
         TargetEpochRecord("new", TargetEpoch(3, NOW_MS)),
