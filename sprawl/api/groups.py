@@ -145,10 +145,10 @@ class GroupRoutes(HttpRoutes):
     async def cure_group(self, call: ApiCall, group: str, body: CureOptions) -> CurePlan:
         """Plan a cure that a verdict offers, and carry it out. A cure without effect is refused."""
 
-        async def remove(member_id: str) -> None:
+        async def rebalance(member_id: str | None) -> None:
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
 
-        return await cure_group(self._cluster.of(call.caller), group, body, remove, execute=not body.plan)
+        return await cure_group(self._cluster.of(call.caller), group, body, rebalance, execute=not body.plan)
 
     @route("GET", "/v1/groups/{group}/seek", problems=(404,))
     async def describe_last_seek(self, call: ApiCall, group: str) -> list[OffsetBeforeSeek]:

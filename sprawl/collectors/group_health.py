@@ -8,11 +8,12 @@ from contextlib import suppress
 from typing import Final
 
 from sprawl.calls.node_calls import NodeCalls
+from sprawl.collectors.group_losses import GroupLosses
 from sprawl.config.groups import MAX_DELAY
 from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.verdicts import MemberChange, Verdict
-from sprawl.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, EventLog
+from sprawl.events.event_log import EventLog
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
@@ -20,8 +21,8 @@ from sprawl.groups.health.activity import member_facts
 from sprawl.groups.health.client_index import ClientIndex
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupEvent, GroupFacts, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.groups.health.losses import UnreadLoss
 from sprawl.groups.history import HistoryRecord
+from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
@@ -36,8 +37,6 @@ from sprawl_protocol.errors import ApiError
 _GROUPS_PER_TURN: Final = 20
 _HISTORIES_PER_WRITE: Final = 20
 _STREAMS_ASSIGNOR: Final = "stream"
-_NAMED_MOST: Final = 5
-_LISTED_MOST: Final = 1000
 
 
 class GroupHealth:
@@ -64,7 +63,7 @@ class GroupHealth:
         self._coordinator = coordinator
         self._image = image
         self._clock = clock
-        self._events = events
+        self._losses = GroupLosses(coordinator, image, events)
         self._judges: dict[str, GroupJudge] = {}
         self.verdicts: Sequence[Verdict] = ()
         self.wanted_keys: Set[tuple[str, int]] = frozenset()
@@ -104,19 +103,20 @@ class GroupHealth:
             await self._ask_about_clients(by_group)
         events = self._coordinator.activity.take()
         committers = self._coordinator.activity.take_committers()
+        facts: dict[str, GroupFacts] = {}
         verdicts: list[Verdict] = []
         wanted_keys: set[tuple[str, int]] = set()
         async for name, judge in in_turns(self._judges.items(), _GROUPS_PER_TURN):
             with suppress(ApiError):  # moved away, or deleted, meanwhile
-                judgement = judge.judge(
-                    self._facts(
-                        name, by_group[name], unknown.get(name, set()), events.get(name, ()), committers.get(name, ())
-                    )
+                facts[name] = self._facts(
+                    name, by_group[name], unknown.get(name, set()), events.get(name, ()), committers.get(name, ())
                 )
+                judgement = judge.judge(facts[name])
                 verdicts += judgement.verdicts
                 wanted_keys.update(judgement.wanted_keys)
-                self._report(name, judgement.losses)
+                self._losses.report(name, judgement.losses)
         self.verdicts, self.wanted_keys = verdicts, wanted_keys
+        await self._losses.report_vanished(facts)
         await self._store_histories()
 
     def member_changes(self, group: str) -> list[MemberChange]:
@@ -194,21 +194,13 @@ class GroupHealth:
             journal=self._clients.journal(name, clients),
             positions=self._clients.positions(self._fetched_topics.get(name, ()), clients),
             age_of=self._age_of,
+            expiries=dict(self._coordinator.shard_of(name).expiries(name)) if is_behind else {},
+            awaited_in=[topic for topic in partitions if is_awaited(self._image(), topic, name)] if is_behind else (),
+            jumps=self._losses.jumps(name, partitions),
             overloaded={
                 topic: self._overloaded_leaders(topic, lags) for topic, lags in partitions.items() if self._overloaded
             },
         )
-
-    def _report(self, group: str, losses: Sequence[UnreadLoss]) -> None:
-        for kind, was_skipped, verb in ((RECORDS_SKIPPED, True, "skipped"), (UNREAD_DELETED, False, "has lost")):
-            if some := [loss for loss in losses if loss.was_skipped is was_skipped]:
-                more = f" and {len(some) - _NAMED_MOST} more ranges" if len(some) > _NAMED_MOST else ""
-                reason = f"{verb} {', '.join(map(str, some[:_NAMED_MOST]))}{more}: its next record was deleted"
-                offsets = [
-                    {"topic": loss.topic, "partition": loss.partition, "first": loss.first, "last": loss.last}
-                    for loss in some[:_LISTED_MOST]
-                ]
-                self._events.note(kind, f"group {group}", reason, offsets=offsets)
 
     def warnings(self) -> list[Verdict]:
         return [verdict for verdict in self.verdicts if verdict.level is Level.WARNING]

@@ -26,6 +26,9 @@ from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.share_partitions import SharePartitions
 from sprawl.transactions.coordinator import TransactionCoordinator
 
+_BURST_SECONDS: Final = (15.0, 300.0)
+"""Times over which a burst is measured: the first notices its start, the second outlasts its gaps."""
+
 
 class GroupLagMetrics:
     def __init__(
@@ -138,7 +141,8 @@ class GroupLagMetrics:
             seconds = 0.0 if arrived is None else now - arrived
             if record.time_ms is not None and record.time_ms > 0 and not timeline.knows(record.offset):
                 seconds = max(seconds, (self._wall_ms() - record.time_ms) / 1000)
-        arrivals = timeline.hourly.arrivals(now, timeline.rate(HOUR) or 0.0)
+        latest = max(timeline.rate(seconds) or 0.0 for seconds in _BURST_SECONDS)
+        arrivals = timeline.hourly.arrivals(now, timeline.rate(HOUR) or 0.0, latest)
         return with_fields(lag, records=records, seconds=seconds, unread=unread, arrivals=arrivals)
 
     def _lag(self, read: NextRead, measurement: LagMeasurement) -> PartitionLag:

@@ -78,8 +78,9 @@ LOSSES: Final = frozenset(
 """Acts of clients after which records are gone, are read again or never, or may become unreadable."""
 RECORDS_SKIPPED: Final = "records-skipped"
 UNREAD_DELETED: Final = "unread-records-deleted"
+UNREAD_EXPIRED: Final = "offsets-expired"
 STOPS_WAITING: Final = "retention-stops-waiting"
-_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, STOPS_WAITING}
+_GRAVE: Final = LOSSES | {"alert", RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPIRED, STOPS_WAITING}
 """Events for which even a single node creates the topic."""
 
 

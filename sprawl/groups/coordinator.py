@@ -229,10 +229,6 @@ class GroupCoordinator:
                 moved.append(f"{at.topic}-{at.partition} from offset {before} to {committed.offset}")
         return moved
 
-    def expiries(self, group_id: str) -> Mapping[TopicNamePartition, int]:
-        """Returns the times at which the offsets of a group expire, if nothing changes. Raises `ApiError`."""
-        return dict(self._led.shard_of(group_id).expiries(group_id))
-
     def before_seek(self, group_id: str) -> Mapping[SavedPlace, CommittedOffset]:
         """Returns the offsets that the last move from outside replaced. Raises `ApiError`."""
         return self._led.shard_of(group_id).before_seek(group_id)

@@ -17,7 +17,7 @@ from sprawl.contract.cures import Cure, CuredPartition, CureKind, CurePlan
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, settings_of
 from sprawl.operations.disks import disks_of
-from sprawl.operations.errors import CONFLICT, DENIED, UNHEALTHY, USAGE, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
 from sprawl.operations.groups import SHARE, GroupMembers, committed, existing_group
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
 from sprawl.operations.seeking import seek
@@ -25,11 +25,13 @@ from sprawl.operations.skipping import STOP_FIRST
 
 _LOOK_SECONDS: Final = 0.5
 
+Rebalancing = Callable[[str | None], Awaitable[None]]
+"""Starts a rebalance, after removing the member with this id."""
 _Planned = tuple[CurePlan, Callable[[], Awaitable[None]]]
 
 
 async def cure_group(
-    cluster: ClusterQueries, group: str, cure: Cure, remove_member: Callable[[str], Awaitable[None]], *, execute: bool
+    cluster: ClusterQueries, group: str, cure: Cure, rebalance: Rebalancing, *, execute: bool
 ) -> CurePlan:
     """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
     kind = CureKind(cure.kind)
@@ -48,7 +50,7 @@ async def cure_group(
         case CureKind.REWIND:
             plan, change = await planner.rewind()
         case CureKind.REJOIN:
-            plan, change = await planner.rejoin(remove_member)
+            plan, change = await planner.rejoin(rebalance)
     if execute:
         if plan.obstacle is not None:
             raise ClusterRefusedError(f"nothing was changed: {plan.obstacle}", CONFLICT)
@@ -176,23 +178,31 @@ class _CurePlanner:
         targets = {(row.topic, row.partition): row.target for row in rows if row.target is not None}
         return plan, partial(seek, self._cluster, self._group, targets)
 
-    async def rejoin(self, remove_member: Callable[[str], Awaitable[None]]) -> _Planned:
+    async def rejoin(self, rebalance: Rebalancing) -> _Planned:
         cluster, topic, index = self._cluster, self._cure.topic, self._cure.partition
         owner = next((member for member in self._members.members if index in member.assigned.get(topic, ())), None)
-        if owner is None:
-            raise _no_effect(f"no member of {self._group} has {topic}-{index}")
-        parts = sorted((name, number) for name, numbers in owner.assigned.items() for number in numbers)
+        if index is None or (topic, index) not in await leaders_of(cluster, [topic]):
+            raise ClusterRefusedError(f"{topic} has no partition {index}", NOT_FOUND)
+        if not any(topic in member.assigned for member in self._members.members):
+            raise _no_effect(f"no member of {self._group} reads {topic}")
+        assigned = {topic: [index]} if owner is None else owner.assigned
+        parts = sorted((name, number) for name, numbers in assigned.items() for number in numbers)
         starts, ends = await offsets_at(cluster, parts, EARLIEST), await offsets_at(cluster, parts, LATEST)
         commits = await _commits(cluster, self._group)
         unread = {part: max(ends[part] - max(commits.get(part, 0), starts[part]), 0) for part in parts}
-        if not any(count for part, count in unread.items() if part == (topic, index)):
+        if not unread[topic, index]:
             raise _no_effect(f"{self._group} has read all records of {topic}-{index}")
         rows = [CuredPartition(*part, commits.get(part), commits.get(part), repeated=unread[part]) for part in parts]
         effects = [
-            f"records that the member has handled but not committed are read again: at most {sum(unread.values()):,}",
+            f"records that were handled but not committed are read again: at most {sum(unread.values()):,}",
             "a client of librdkafka keeps a pause() if it gets the partition back: only a restart helps then",
         ]
         if at_risk := sum(unread[part] for part in parts if commits.get(part, -1) < starts[part]):
             effects.append(f"auto.offset.reset=latest skips up to {at_risk:,} records that follow no valid commit")
+        if owner is None:
+            effects.append("other partitions may change their members, too")
+            return CurePlan(f"rebalance, because no member has {topic}-{index}", effects, rows), partial(
+                rebalance, None
+            )
         action = f"remove member {owner.id} (client {owner.client} on {owner.host.lstrip('/')}), so that it joins anew"
-        return CurePlan(action, effects, rows), partial(remove_member, owner.id)
+        return CurePlan(action, effects, rows), partial(rebalance, owner.id)

@@ -24,6 +24,8 @@ class ExpectedArrivals:
     """Records per second in this hour and the next ones. They repeat."""
     elapsed: float = 0.0
     """Seconds of this hour that have passed."""
+    latest: float = 0.0
+    """Records per second of the last moments, which may be a burst."""
 
     def records_in(self, seconds: float) -> float:
         """Returns the number of records that arrive from now on in so much time."""
@@ -65,11 +67,11 @@ class HourlyEnds:
             self._ends, self._yesterday = self._ends[-_HOURS - 1 :] + array("q", [end]), None
             self._hour_began += HOUR
 
-    def arrivals(self, now: float, recent_rate: float) -> ExpectedArrivals:
+    def arrivals(self, now: float, recent_rate: float, latest: float = 0.0) -> ExpectedArrivals:
         ends = self._ends
         if len(ends) == _HOURS + 2:
             then, last = ends[1] - ends[0], ends[-1] - ends[-2]
             if max(last, recent_rate * HOUR) <= _ALIKE * max(then, ends[2] - ends[1]) and then <= _ALIKE * last:
                 self._yesterday = self._yesterday or tuple((end - begin) / HOUR for begin, end in pairwise(ends[1:]))
-                return ExpectedArrivals(self._yesterday, now - self._hour_began)
-        return ExpectedArrivals((recent_rate,))
+                return ExpectedArrivals(self._yesterday, now - self._hour_began, latest)
+        return ExpectedArrivals((recent_rate,), latest=latest)

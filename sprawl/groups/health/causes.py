@@ -21,6 +21,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.config.groups import MAX_DELAY
+from sprawl.contract.cures import Cure, CureKind
 from sprawl.contract.diagnosis import Level, Subject, some_names
 from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import MemberChangeKind, SuspectOffsets, Verdict, VerdictCause, VerdictKind
@@ -78,6 +79,7 @@ class TopicCase:
         self._stays = stays
         self._symptom = symptom
         self._causes: tuple[VerdictCause, ...] = ()
+        self._cures: tuple[Cure, ...] = ()
         self._key: str | None = None
         self._transactional_id: str | None = None
         self.wanted_keys: list[tuple[str, int]] = []
@@ -129,6 +131,7 @@ class TopicCase:
             transactional_id=self._transactional_id,
             behind_seconds=self.age,
             causes=self._causes,
+            cures=self._cures,
             delay_seconds=self._symptom.delay,
             limit_seconds=self._limit,
             by_fetches=not self._symptom.history.commits and any(part.lag.is_fetched for part in self.partitions),
@@ -434,7 +437,7 @@ class TopicCase:
         if not self.members:
             return VerdictCause(kind, cause, "restart the consumer that has assigned this partition to itself")
         if owner is None:
-            rebalance = None if self.facts.is_share else self.command("rebalance")
+            rebalance = None if self.facts.is_share else self._offer_rejoin(lag.partition)
             return VerdictCause(kind, f"{cause}, and no member has it", "assign the partitions anew", rebalance)
         if owner.is_silent:
             step = "start this member, or wait until its session.timeout.ms has passed"
@@ -443,9 +446,11 @@ class TopicCase:
         step = "look for a pause(), a retry or a stuck thread in this member, then restart it"
         if self.facts.is_share:
             return VerdictCause(kind, cause, step)
-        return VerdictCause(
-            kind, cause, f"{step} or make it join anew", self.command("rebalance", "--member", owner.id)
-        )
+        return VerdictCause(kind, cause, f"{step} or make it join anew", self._offer_rejoin(lag.partition))
+
+    def _offer_rejoin(self, partition: int) -> str:
+        self._cures = (Cure(CureKind.REJOIN, self.topic, partition),)
+        return self._cures[0].command(self.group)
 
     # Groups that read
 

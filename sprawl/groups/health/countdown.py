@@ -1,4 +1,4 @@
-"""Foresees when retention deletes a record, by time and by size.
+"""Foresees when retention deletes a record at the soonest, by time and by size.
 
 Retention deletes whole segments (`sprawl.storage.log_retention`). So a record stays until the newest record of its
 segment is too old, or until the later segments are large enough.
@@ -6,22 +6,39 @@ segment is too old, or until the later segments are large enough.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from math import inf
+from typing import Final
 
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.unread import RetentionFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.storage.log_retention import Extent, GroupWait
 
+OFFSETS_EXPIRY: Final = "offsets.retention.minutes"
+TOMBSTONES_EXPIRY: Final = "delete.retention.ms"
+_BURST: Final = 1.25
+"""Times the expected rate from which the latest rate gets a countdown of its own."""
+_BURST_NOTICE: Final = 900.0
+"""Longest notice during a burst, because most bursts end soon."""
+
 
 @dataclass(frozen=True, slots=True)
 class Countdown:
     seconds: float
-    span: float
-    """Seconds for which the topic keeps a closed segment."""
+    notice: float
+    """Seconds before the end from which the countdown is a warning."""
     setting: str
+
+    @property
+    def is_near(self) -> bool:
+        return self.seconds <= self.notice
+
+
+def notice_for(span: float) -> float:
+    """Returns the notice for a thing that is kept for `span` seconds."""
+    return min(span / 4, 86_400.0) if span > 3600 else span / 2
 
 
 def retention_facts(
@@ -56,8 +73,17 @@ def retention_facts(
     )
 
 
-def countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str = "") -> Countdown | None:
-    """Returns the earlier of both ends; None if there is none."""
+def countdowns(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str) -> Iterator[Countdown]:
+    """Yields the countdown at the expected traffic, and another as if a present burst went on."""
+    if expected := _countdown(facts, now_ms, arrivals, group):
+        yield expected
+    is_burst = arrivals.latest > _BURST * arrivals.rates[0]
+    if is_burst and (sooner := _countdown(facts, now_ms, ExpectedArrivals((arrivals.latest,)), group)):
+        yield replace(sooner, notice=min(sooner.notice, _BURST_NOTICE))
+
+
+def _countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str) -> Countdown | None:
+    """Returns the earlier of both ends; None if there is none. By time, it assumes that producers stop now."""
 
     def until_arrived(size: float) -> float:
         return arrivals.seconds_for(size / facts.record_bytes) if facts.record_bytes else inf
@@ -65,18 +91,16 @@ def countdown(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, gr
     closing, newest = 0.0, (facts.newest_ms - now_ms) / 1000
     if facts.closes_ms is not None and any(arrivals.rates):
         closing = max(min((facts.closes_ms - now_ms) / 1000, until_arrived(facts.room_bytes)), 0.0)
-        if now_ms - facts.newest_ms < facts.retention_ms / 2:  # new records keep the active segment young
-            newest = closing
     in_segment = min(arrivals.records_in(closing) * facts.record_bytes, facts.room_bytes)
     ends = []
     if facts.retention_ms >= 0:
         span = facts.retention_ms / 1000
-        ends.append(Countdown(max(newest + span, 0.0), span, "retention.ms"))
+        ends.append(Countdown(max(newest + span, 0.0), notice_for(span), "retention.ms"))
     if facts.retention_bytes >= 0:
         seconds = max(closing, until_arrived(in_segment + facts.retention_bytes - facts.later_bytes))
-        ends.append(Countdown(seconds, until_arrived(facts.retention_bytes), "retention.bytes"))
+        ends.append(Countdown(seconds, notice_for(until_arrived(facts.retention_bytes)), "retention.bytes"))
     if group in facts.waits_for and facts.wait_bytes is not None:
         seconds = until_arrived(facts.wait_bytes - facts.later_bytes - facts.segment_bytes)
         if any(seconds > end.seconds for end in ends):
-            ends = [Countdown(seconds, until_arrived(facts.wait_bytes), "sprawl.retention.wait.bytes")]
+            ends = [Countdown(seconds, notice_for(until_arrived(facts.wait_bytes)), "sprawl.retention.wait.bytes")]
     return min((end for end in ends if end.seconds < inf), key=lambda end: end.seconds, default=None)

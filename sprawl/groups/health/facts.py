@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import Final
 
 from msgspec import Struct
 
 from sprawl.contract.client_facts import ClientName, CountedFact, FetchPosition
+from sprawl.contract.diagnosis import some_names
 from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
+from sprawl.groups.offsets import TopicNamePartition
 
 BEHIND_SECONDS: Final = 30.0
 """Age of the next record from which a group is behind. Below it, no leader is asked about the group."""
@@ -85,6 +88,32 @@ class OffsetsFetched:
 GroupEvent = MemberJoined | MemberLeft | OffsetsFetched
 
 
+class LossReason(Enum):
+    DELETED = "has lost {}: they were deleted before it read them"
+    TOPIC_DELETED = "has lost {}: the topic was deleted before it read them"
+    COMPACTED = "has lost tombstones among {}: compaction removed them before it read them"
+    EXPIRED = "had not read {} when its offsets expired: set them again with `group seek` before its consumers start"
+    RESET = "skipped {}: its next record was deleted, so auto.offset.reset chose its place"
+    RETURNED = "has probably skipped {}: its offsets had expired, so auto.offset.reset chose its place"
+
+    def sentence(self, losses: Sequence[UnreadLoss]) -> str:
+        return self.value.format(some_names([str(loss) for loss in losses]))
+
+
+@dataclass(frozen=True, slots=True)
+class UnreadLoss:
+    """Offsets of one partition that a group has passed over, or can no longer read."""
+
+    topic: str
+    partition: int
+    first: int
+    last: int
+    reason: LossReason
+
+    def __str__(self) -> str:
+        return f"offsets {self.first:,} to {self.last:,} of {self.topic}-{self.partition}"
+
+
 @dataclass(frozen=True, slots=True)
 class GroupFacts:
     now: float
@@ -114,3 +143,9 @@ class GroupFacts:
     """Returns the least time for which a record has been in the log."""
     overloaded: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """Overloaded leaders of partitions in which the group is behind, by topic."""
+    expiries: Mapping[TopicNamePartition, int] = field(default_factory=dict)
+    """Times at which offsets expire. Known only while the group is behind, as is `awaited_in`."""
+    awaited_in: Container[str] = ()
+    """Topics whose retention waits for the group."""
+    jumps: Sequence[UnreadLoss] = ()
+    """Records that the group has passed since the last look, after its offsets had expired."""

@@ -16,9 +16,9 @@ from sprawl.contract.client_facts import ClientName
 from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import MarkerRange, MemberChange, MemberChangeKind, Verdict
 from sprawl.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
-from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag
+from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag, UnreadLoss
 from sprawl.groups.health.known_causes import KnownCauses
-from sprawl.groups.health.losses import LossCase, LossMemory, UnreadLoss
+from sprawl.groups.health.losses import LossCase, LossMemory
 from sprawl.groups.health.member_stays import MemberStays
 from sprawl.groups.health.positions import ReadPositions
 from sprawl.groups.health.progress import TopicProgress

@@ -24,9 +24,9 @@ from sprawl.groups.health.facts import (
     MemberJoined,
     MemberLeft,
     PartitionLag,
+    UnreadLoss,
 )
 from sprawl.groups.health.judge import GroupJudge
-from sprawl.groups.health.losses import UnreadLoss
 from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.records import decode, encode
 

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 import pytest
 
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.unread import RetentionFacts
 from sprawl.groups.health.arrivals import HOUR, ExpectedArrivals, HourlyEnds
-from sprawl.groups.health.countdown import countdown, retention_facts
+from sprawl.groups.health.countdown import countdowns, retention_facts
 from sprawl.storage.log_retention import GroupWait, expired
 
 RECORD_BYTES = 10_000
@@ -48,12 +49,22 @@ def test_a_record_is_deleted_when_its_countdown_ends(settings: dict[str, str], s
         active.size, active.newest_ms, active.next_offset = active.size + RECORD_BYTES, now_ms, second + 1
         if second == asked_at:
             facts = retention_facts(segments, 0, offset, config, active.began_ms + config.roll_ms, wait)
-            foreseen = countdown(facts, now_ms, ExpectedArrivals((1.0,)), "billing")
+            (foreseen,) = countdowns(facts, now_ms, ExpectedArrivals((1.0,)), "billing")
         limits = {"retention_ms": config.retention_ms, "retention_bytes": config.retention_bytes}
         count = expired(segments, **limits, now_ms=now_ms, high_watermark=second + 1, log_start_offset=0, wait=wait)
         if count and segments[count - 1].next_offset > offset:
             break
-    assert (foreseen.setting, foreseen.seconds) == (setting, pytest.approx(second - asked_at, abs=2))
+    could_stop_now = setting == "retention.ms" and facts.closes_ms is not None
+    soonest = config.retention_ms / 1000 if could_stop_now else second - asked_at
+    assert (foreseen.setting, foreseen.seconds) == (setting, pytest.approx(soonest, abs=2))
+    assert foreseen.seconds <= second - asked_at + 2
+
+
+@pytest.mark.parametrize(("retention_bytes", "is_near"), [(100 * MIB, True), (10_000 * MIB, False)])
+def test_a_burst_counts_at_once_and_warns_only_of_a_near_loss(retention_bytes: int, is_near: bool) -> None:
+    facts = RetentionFacts(100, 0, retention_bytes * 6 // 10, MIB, RECORD_BYTES, -1, retention_bytes)
+    steady, burst = countdowns(facts, 0, ExpectedArrivals((1.0,), latest=300.0), "billing")
+    assert (burst.seconds, burst.is_near, steady.is_near) == (pytest.approx(steady.seconds / 300), is_near, False)
 
 
 @pytest.mark.parametrize("settings", [{"cleanup.policy": "compact"}, {"retention.ms": "-1"}])

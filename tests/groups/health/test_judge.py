@@ -95,7 +95,7 @@ def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, move
     verdict = only_cause(app, VerdictKind.STALLED_PARTITION)
     owner = 1 if members == 1 else 5
     assert names(verdict, "orders-4", 20, "5 minutes", f"m{owner}", f"10.0.0.{owner}")
-    assert verdict.command == f"sprawl-admin group rebalance billing --member m{owner}"
+    assert verdict.command == "sprawl-admin group cure billing rejoin --topic orders --partition 2"
 
 
 @pytest.mark.parametrize(("limit", "reason"), [(10, ""), (60, ""), (290, "consumer poll timeout has expired.")])
@@ -167,7 +167,7 @@ def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_after
     soon = app.run(8 * HOUR - 10 * MINUTE)
     assert soon.kind is VerdictKind.ABOUT_TO_LOSE
     assert names(soon, "orders-0", "2 hours")
-    assert soon.command == "sprawl-admin config alter topic orders --set sprawl.retention.wait.groups=billing"
+    assert soon.command == "sprawl-admin group cure billing keep --topic orders --yes"
     assert not app.losses
     assert app.run(2 * HOUR).kind is VerdictKind.LOST
     assert [(loss.partition, loss.first, loss.last) for loss in app.losses] == [(0, 600, 3599)]
@@ -321,7 +321,7 @@ def test_a_group_that_was_abandoned_long_ago_raises_nothing(days: int, retention
     app.warnings.clear()
     app.losses.clear()
     verdict = app.run(HOUR)
-    assert (verdict.kind, verdict.command) == (VerdictKind.IDLE, f"sprawl-admin group delete {verdict.group}")
+    assert (verdict.kind, verdict.command) == (VerdictKind.IDLE, "sprawl-admin group delete billing --topic orders")
     assert (app.warnings, app.losses) == ([], [])
 
 
