@@ -75,14 +75,14 @@ def consumer_stuck(watch: WatchedNode) -> Conditions:
 
 @_of_verdicts("SprawlUnreadRecordsExpiring", _EXPIRING, "will soon lose records of")
 def unread_records_expiring(watch: WatchedNode) -> Conditions:
-    """Retention will soon delete records that a group has not read. Start its consumers, [let retention
-    wait](how-to/consumer-behind.md#retention-deletes-unread-records), or delete the group if it is not used."""
+    """A group will soon lose unread records by retention, by compaction, or because its offsets expire. Start its
+    consumers, [let the topic wait](how-to/consumer-behind.md#cures), or delete the group if it is not used."""
     return _warnings(watch, _EXPIRING)
 
 
 @_of_verdicts("SprawlUnreadRecordsLost", _LOST, "has lost records of")
 def unread_records_lost(watch: WatchedNode) -> Conditions:
     """Records were deleted before a group read them, or the group jumped to the end of the log. `sprawl-admin event
-    list` has the offsets. Skipped records that still exist can be read after a `group seek`. Share groups
+    list` has the offsets. The verdict offers [a cure](how-to/consumer-behind.md#cures). Share groups
     raise the alert when they keep giving up records without dead letters."""
     return _warnings(watch, _LOST)

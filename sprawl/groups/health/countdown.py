@@ -73,6 +73,14 @@ def retention_facts(
     )
 
 
+def of_later_record(facts: RetentionFacts, offset: int, arrived_ms: int, end: int) -> RetentionFacts:
+    """Estimates the facts of a record behind the one that the leader was asked about, as if it ended its segment."""
+    if offset < facts.segment_end or facts.closes_ms is not None:
+        return facts
+    later_bytes = int((end - offset) * facts.record_bytes)
+    return replace(facts, segment_end=offset + 1, newest_ms=arrived_ms, later_bytes=later_bytes, segment_bytes=0)
+
+
 def countdowns(facts: RetentionFacts, now_ms: int, arrivals: ExpectedArrivals, group: str) -> Iterator[Countdown]:
     """Yields the countdown at the expected traffic, and another as if a present burst went on."""
     if expected := _countdown(facts, now_ms, arrivals, group):

@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.contract.fields import with_fields
+from sprawl.groups.health.countdown import of_later_record
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, PartitionLag
 
 _PROMPT_COMMITS: Final = 2
@@ -65,8 +66,9 @@ class ReadPositions:
         self.fetches_ahead |= seconds < BEHIND_SECONDS <= (lag.seconds or 0.0)
         unread = lag.unread
         if unread is not None:  # the leader was asked about the commit
-            is_same_segment = unread.retention is not None and offset < unread.retention.segment_end
-            unread = replace(unread, retention=unread.retention if is_same_segment else None, next_record=None)
+            arrived_ms = facts.wall_ms - int(seconds * 1000)
+            retention = unread.retention and of_later_record(unread.retention, offset, arrived_ms, lag.end)
+            unread = replace(unread, retention=retention, next_record=None)
         records = max(lag.end - offset, 0)
         return with_fields(lag, committed=fetched, records=records, seconds=seconds, unread=unread, is_fetched=True)
 

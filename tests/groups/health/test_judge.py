@@ -95,7 +95,7 @@ def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, move
     verdict = only_cause(app, VerdictKind.STALLED_PARTITION)
     owner = 1 if members == 1 else 5
     assert names(verdict, "orders-4", 20, "5 minutes", f"m{owner}", f"10.0.0.{owner}")
-    assert verdict.command == "sprawl-admin group cure billing rejoin --topic orders --partition 2"
+    assert verdict.command == "sprawl-admin group cure billing rejoin --topic orders --partition 4"
 
 
 @pytest.mark.parametrize(("limit", "reason"), [(10, ""), (60, ""), (290, "consumer poll timeout has expired.")])

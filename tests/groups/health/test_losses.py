@@ -76,7 +76,8 @@ async def stopped(directory: Path, monkeypatch: pytest.MonkeyPatch, policy: str)
     async with asked(directory, log_cleaner_enable="false") as api:
         group, clock = StoppedGroup(api), type(api.world.runtime.clock)
         wall_ms = clock.wall_ms
-        monkeypatch.setattr(clock, "wall_ms", lambda self: wall_ms(self) + group.hours * HOUR * 1000)
+        for name in ("wall_ms", "agreed_ms"):
+            monkeypatch.setattr(clock, name, lambda self: wall_ms(self) + group.hours * HOUR * 1000)
         settings = {"cleanup.policy": policy, "retention.ms": "-1", "min.cleanable.dirty.ratio": "0"}
         await api.ask("POST", "/v1/topics", {"name": "orders", "settings": settings})
         await api.ask("PATCH", "/v1/groups/billing/configs", {"sprawl.max.delay.ms": str(30 * DAY * 1000)})
@@ -153,3 +154,11 @@ def test_the_notes_of_many_tombstones_are_bounded_and_never_late() -> None:
     assert len(spans) <= 32
     for offset in range(1000):
         assert 0 <= offset + 5000 - min(span.horizon_ms for span in spans if span.last_offset >= offset) < 100
+
+
+def test_a_group_without_commits_has_the_countdown_of_its_fetch_position() -> None:
+    app = Application(1, retention=10 * HOUR)
+    app.commit_every = DAY
+    app.fetch_offset = lambda log: min(log.end, 2 * HOUR)
+    app.join()
+    assert app.run(3 * HOUR).loses_in_seconds == pytest.approx(9 * HOUR, abs=10)
