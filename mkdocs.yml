@@ -26,6 +26,7 @@ nav:
       - how-to/cloud-tier.md
       - how-to/work-queue.md
       - how-to/consumer-behind.md
+      - how-to/scale-consumers.md
       - how-to/diskless.md
       - how-to/sql.md
       - how-to/tables.md

@@ -69,6 +69,12 @@ class GroupHealth:
         self.wanted_keys: Set[tuple[str, int]] = frozenset()
         coordinator.activity.watch(clock.monotonic, journal)
         registry.table(
+            "sprawl_consumergroup_consumers_wanted",
+            "Members that the group needs for its arrivals and its backlog, once a member has been busy.",
+            ("consumergroup",),
+            lambda: [((name,), judge.demand.wanted) for name, judge in self._judges.items() if judge.demand.wanted],
+        )
+        registry.table(
             "sprawl_consumergroup_warning",
             "1 for each group and topic whose verdict is a warning.",
             ("consumergroup", "topic", "verdict"),

@@ -119,6 +119,13 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     limit_seconds: Annotated[float | None, "A longer delay is a warning; null: no delay is."] = None
     by_fetches: Annotated[bool, "True if the group is judged by its fetch positions, not by its commits."] = False
     last_departure: Annotated[MemberChange | None, "Set while no consumer reads the topic."] = None
+    members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
+    consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics; null: unknown."] = None
+
+    @property
+    def gravity(self) -> tuple[int, float]:
+        """Returns a key that sorts the worst verdict first."""
+        return self.level.rank, 0.0 if self.level is Level.OK else -self.behind_seconds
 
     @property
     def full_cause(self) -> str:

@@ -41,10 +41,17 @@ class TopicHistory(Struct, frozen=True, omit_defaults=True):
     peaks: tuple[DelayPeak, ...] = ()
 
 
+class MemberPace(Struct, frozen=True):
+    rate: float
+    """Records per second that one busy member has read."""
+    measured_ms: int
+
+
 class GroupHistory(Struct, frozen=True, omit_defaults=True):
     topics: dict[str, TopicHistory] = {}
     clients: tuple[ClientName, ...] = ()
     """The latest consumers."""
+    pace: MemberPace | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -16,6 +16,7 @@ from sprawl.contract.client_facts import ClientName
 from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import MarkerRange, MemberChange, MemberChangeKind, Verdict
 from sprawl.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
+from sprawl.groups.health.demand import ConsumerDemand
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag, UnreadLoss
 from sprawl.groups.health.known_causes import KnownCauses
 from sprawl.groups.health.losses import LossCase, LossMemory
@@ -55,6 +56,7 @@ class GroupJudge:
         """`history` is that of the former coordinator."""
         self._group = group
         self.history = history or GroupHistory()
+        self.demand = ConsumerDemand(self.history.pace)
         self.stays = MemberStays()
         self.clients = dict.fromkeys(self.history.clients)
         """The present consumers and some earlier ones, the latest last."""
@@ -73,9 +75,11 @@ class GroupJudge:
         self.stays.note(facts)
         self._note_clients(facts)
         judgement = Judgement()
+        cases = []
         for name in sorted({*facts.partitions, *facts.unanswered}):
             memory = self._memory_of(name, facts)
             case = self._case(name, memory, facts)
+            cases.append(case)
             loss_case = LossCase(case, memory.losses)
             verdict = loss_case.verdict(case.verdict())
             cause = f"group {self._group} {verdict.cause}"
@@ -83,13 +87,15 @@ class GroupJudge:
             judgement.verdicts.append(with_fields(verdict, cause=cause, markers=markers))
             judgement.losses += loss_case.losses
             judgement.wanted_keys += case.wanted_keys
+        self.demand.note(facts, cases, judgement.verdicts)
+        judgement.verdicts = [self.demand.added_to(verdict, facts) for verdict in judgement.verdicts]
         # A group without commits has no topics between two of its members.
         self._topics = {
             name: memory for name, memory in self._topics.items() if facts.now - memory.seen_at < RESTART_SECONDS
         }
         if self._topics:
             topics = {name: memory.symptom.history for name, memory in islice(self._topics.items(), _MOST_TOPICS)}
-            self.history = GroupHistory(topics, tuple(self.clients)[-_MOST_CLIENTS:])
+            self.history = GroupHistory(topics, tuple(self.clients)[-_MOST_CLIENTS:], self.demand.pace)
         self._looked_at = facts.now
         return judgement
 
