@@ -22,6 +22,7 @@ from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
 from sprawl.operations.listings import registered_brokers
@@ -228,6 +229,15 @@ class Session:
             return await self.http("GET", "/v1/backup", answer=ClusterBackup)
         except OlderNodeError:
             return None
+
+    async def traffic_drops(self) -> list[TrafficDrop]:
+        """Returns none without HTTP, or from an earlier release. Raises `ClusterRefusedError`."""
+        if await self._http_address(None) is None:
+            return []
+        try:
+            return await self.http("GET", "/v1/traffic-drops", answer=list[TrafficDrop])
+        except OlderNodeError:
+            return []
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""

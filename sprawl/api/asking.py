@@ -27,6 +27,7 @@ from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
 from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
+from sprawl.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
@@ -320,6 +321,11 @@ class CallerQueries:
             elif any(partition.leader < 0 for partition in topic.partitions):
                 leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
         return backup_row(answers.by_node, nodes, leaderless, left_out)
+
+    async def traffic_drops(self) -> list[TrafficDrop]:
+        answers = await self._cluster.calls.ask(TRAFFIC_DROPS, NoQuery(), self._caller)
+        self.missed.update(await self.silent(answers.silent) if answers.silent else ())
+        return sorted(answers.rows(), key=lambda drop: (drop.level.rank, drop.topic))
 
     async def verdicts(self, group: str | None = None) -> list[Verdict]:
         """Returns verdicts, without the groups whose coordinator does not answer or is of an earlier release."""

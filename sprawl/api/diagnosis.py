@@ -17,6 +17,7 @@ from sprawl.contract.calls import NoQuery
 from sprawl.contract.diagnosis import Finding, Incident
 from sprawl.contract.events import ClusterEvent
 from sprawl.contract.fields import Spec
+from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.operations.alerts import alert_history, merged, silence_alert
 from sprawl.operations.doctor.checks import NOT_QUICK, diagnose
 from sprawl.operations.doctor.examination import BEARING, facts_of
@@ -102,6 +103,14 @@ class DiagnosisRoutes(HttpRoutes):
         except ClusterRefusedError:
             records = []  # only the time is missing: the caller may not read events, or their leader is away
         return incidents_of(findings, (record.event for record in records))
+
+    @route("GET", "/v1/traffic-drops")
+    async def list_traffic_drops(self, call: ApiCall) -> list[TrafficDrop]:
+        """Topics that get far fewer records than usual."""
+        cluster = self._cluster.of(call.caller)
+        drops = await cluster.traffic_drops()
+        call.silent.update(cluster.missed)
+        return drops
 
     @route("GET", "/v1/events")
     async def list_events(

@@ -8,12 +8,15 @@ from msgspec import UNSET
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
+from sprawl.contract.calls import NodeCall, Row
 from sprawl.contract.cures import CureOptions, CurePlan
 from sprawl.contract.deliveries import DELIVERIES, WAITING, PartitionDeliveries, WaitingQuery, WaitingRecord
 from sprawl.contract.fields import Spec
 from sprawl.contract.groups import (
     BEFORE_SEEK,
+    COMMIT_TIMES,
     LAG_SECONDS,
+    MEMBER_CHANGES,
     REBALANCE_NOW,
     REBALANCES,
     AssignedMember,
@@ -30,7 +33,7 @@ from sprawl.contract.groups import (
     SeekOptions,
     SoughtOffset,
 )
-from sprawl.contract.verdicts import Verdict
+from sprawl.contract.verdicts import MemberChange, Verdict
 from sprawl.operations.cures import cure_group
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
@@ -85,15 +88,26 @@ class GroupRoutes(HttpRoutes):
     async def describe_lag(self, call: ApiCall, group: str) -> list[LagRow]:
         """Lag of a group, by partition."""
         progress = await group_progress(self._cluster.of(call.caller), group, judged=True)
-        try:
-            ages = await self._cluster.ask_coordinator(LAG_SECONDS, OneGroup(group), call.caller)
-        except (ApiError, ClientError):  # an older node, or a new coordinator: the lag in records is known all the same
-            ages = []
+        ages = await self._if_told(LAG_SECONDS, call, group)
+        commits = {(row.topic, row.partition): row.at_ms for row in await self._if_told(COMMIT_TIMES, call, group)}
         seconds = {(name, index): round(age, 3) for name, index, age in ages}
         return [
-            LagRow(*part, position.offset, position.end, position.lag, seconds.get(part))
+            LagRow(*part, position.offset, position.end, position.lag, seconds.get(part), commits.get(part))
             async for part, position in in_turns(progress.positions.items())
         ]
+
+    async def _if_told(self, question: NodeCall[OneGroup, list[Row]], call: ApiCall, group: str) -> list[Row]:
+        """Returns no rows from an older node or a new coordinator, because the lag in records is known all the same."""
+        try:
+            return await self._cluster.ask_coordinator(question, OneGroup(group), call.caller)
+        except (ApiError, ClientError):
+            return []
+
+    @route("GET", "/v1/groups/{group}/member-changes", problems=(404,))
+    async def list_member_changes(self, call: ApiCall, group: str) -> list[MemberChange]:
+        """The latest joins, departures and crashes of members, since the coordinator took over."""
+        await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
+        return await self._cluster.ask_coordinator(MEMBER_CHANGES, OneGroup(group), call.caller)
 
     @route("GET", "/v1/groups/{group}/deliveries", problems=(404,))
     async def describe_deliveries(self, call: ApiCall, group: str) -> list[PartitionDeliveries]:

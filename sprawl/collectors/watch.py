@@ -25,6 +25,7 @@ from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, measur
 from sprawl.collectors.load import NodeLoadMetrics
 from sprawl.collectors.partitions import PartitionMetrics, measure_delays, measure_links, measure_tables, measure_upkeep
 from sprawl.collectors.traffic import QuotaMetrics, Traffic
+from sprawl.collectors.traffic_drops import TrafficDropWatch
 from sprawl.collectors.unread_records import UnreadRecords
 from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.contract.alerts import Alert
@@ -137,6 +138,8 @@ class Watch:
             age_of=self.lag.age_of,
             max_delay_ms=services.config.sprawl_group_max_delay_ms,
         )
+        services.diagnosis.member_changes = self.health.member_changes
+        self.traffic_drops = TrafficDropWatch(registry, services)
         self.transactions = TransactionMetrics(
             registry,
             services.transactions.service.coordinator,
@@ -199,6 +202,7 @@ class Watch:
             self._report(self._evaluate([not_started.kind]))
         if self._installed:
             self._tasks.append(asyncio.create_task(self._run(), name="watch"))
+            self._tasks.append(asyncio.create_task(self.traffic_drops.run(), name="traffic of topics"))
             if otel is not None:
                 self._tasks.append(asyncio.create_task(otel.run(), name="metrics by OpenTelemetry"))
             if self.client_metrics_export is not None:

@@ -47,6 +47,7 @@ log = logging.getLogger(__name__)
 
 WAIT_FREE_PART: Final = 0.10
 """Free part of the disk below which retention waits for no group."""
+TRAFFIC_DROP_LEVEL: Final = "sprawl.traffic.drop.level"
 WAIT_BYTES: Final = "sprawl.retention.wait.bytes"
 WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
 FOREVER: Final = 2**63 - 1
@@ -247,6 +248,12 @@ class TopicConfig(_Derives):
     )
     sprawl_retention_wait_bytes: int = setting(
         LONG, 1024**3, "Size of each partition up to which retention waits for these groups.", at_least(0)
+    )
+    sprawl_traffic_drop_level: str = setting(
+        STRING,
+        "advice",
+        "Level at which the cluster reports far fewer records than usual. A `warning` raises an alert.",
+        one_of("advice", "warning", "off"),
     )
     sprawl_link: str = setting(
         STRING,

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, field
 from sprawl.contract.calls import NodeCall, NoQuery
 from sprawl.contract.fields import INT64, Omittable, OnlyPlan, Spec
 from sprawl.contract.partitions import NamedPartition
-from sprawl.contract.verdicts import Verdict
+from sprawl.contract.verdicts import MemberChange, Verdict
 
 
 class OneGroup(Struct):
@@ -107,6 +107,7 @@ class LagRow(Struct):
     next_offset: Annotated[int | None, "Log end of the partition; null: its leader did not answer."]
     lag: Annotated[int | None, "Records that the group has not read; null: unknown."]
     lag_seconds: Annotated[float | None, "Age of the next record to read; null: unknown."] = None
+    committed_at: Annotated[int | None, "Time of the last commit, in ms since 1970; null: none, or unknown."] = None
 
 
 class TotalLag(Struct):
@@ -207,6 +208,14 @@ class SkippedRecord(NamedPartition):
     """The topic that gets a copy."""
 
 
+class CommitTime(Struct, array_like=True):
+    topic: str
+    partition: int
+    at_ms: int
+
+
+COMMIT_TIMES: Final = NodeCall[OneGroup, list[CommitTime]]("commit-times")
+MEMBER_CHANGES: Final = NodeCall[OneGroup, list[MemberChange]]("member-changes")
 REBALANCES: Final = NodeCall[OneGroup, list[Rebalance]]("rebalances")
 REBALANCE_NOW: Final = NodeCall[RebalanceQuery, None]("rebalance")
 BEFORE_SEEK: Final = NodeCall[OneGroup, list[tuple[UUID, int, int]]]("before-seek")

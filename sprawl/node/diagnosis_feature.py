@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.fields import with_fields
-from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictKind, VerdictQuery
+from sprawl.contract.groups import MEMBER_CHANGES, OneGroup
+from sprawl.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
+from sprawl.contract.verdicts import VERDICTS, MemberChange, Verdict, VerdictKind, VerdictQuery
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.reporting.alerts import AlertState
@@ -23,8 +25,23 @@ class DiagnosisFeature(NodeFeature):
         self._authorizer = metadata.authorizer
         self.alerts: Sequence[AlertState] = ()
         self.verdicts: Sequence[Verdict] = ()
+        self.traffic_drops: Sequence[TrafficDrop] = ()
+        self.member_changes: Callable[[str], list[MemberChange]] = lambda _: []
+        metadata.calls.serve(TRAFFIC_DROPS, self._visible_drops)
+        metadata.calls.serve(MEMBER_CHANGES, self._member_changes)
         metadata.calls.serve(ALERTS, self._firing)
         metadata.calls.serve(VERDICTS, self._visible_verdicts)
+
+    async def _visible_drops(self, requester: Requester, _: NoQuery) -> list[TrafficDrop]:
+        return [
+            drop
+            async for drop in in_turns(self.traffic_drops)
+            if self._authorizer.authorize(requester, Operation.DESCRIBE, topic(drop.topic), quiet=True)
+        ]
+
+    async def _member_changes(self, requester: Requester, query: OneGroup) -> list[MemberChange]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))
+        return self.member_changes(query.group)
 
     async def _firing(self, requester: Requester, _: NoQuery) -> list[Alert]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)

@@ -8,7 +8,16 @@ from uuid import UUID
 
 from sprawl.client.topic_client import EARLIEST, LATEST
 from sprawl.config.topics import WAIT_GROUPS
-from sprawl.contract.groups import BEFORE_SEEK, REBALANCE_NOW, REBALANCES, OneGroup, Rebalance, RebalanceQuery
+from sprawl.contract.groups import (
+    BEFORE_SEEK,
+    COMMIT_TIMES,
+    REBALANCE_NOW,
+    REBALANCES,
+    CommitTime,
+    OneGroup,
+    Rebalance,
+    RebalanceQuery,
+)
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC
@@ -30,6 +39,7 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation, Requester, check_access, group
 from sprawl.share.settings import ResetPoint
 
@@ -76,9 +86,20 @@ class GroupsFeature(NodeFeature):
             lambda: 0.0 if node.logs.full else files.free_bytes(directory) / max(files.total_bytes(directory), 1),
             metadata.events.note,
         )
+        metadata.calls.serve(COMMIT_TIMES, self._commit_times)
         metadata.calls.serve(REBALANCES, self._rebalances)
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
+
+    async def _commit_times(self, requester: Requester, query: OneGroup) -> list[CommitTime]:
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))
+        offsets = await self.service.coordinator.offsets(query.group, stable=False)
+        return [
+            CommitTime(topic, partition, commit.committed_ms)
+            async for topic in in_turns(offsets.topics())
+            for partition in offsets.partitions(topic)
+            if (commit := offsets.get(topic, partition)) is not None
+        ]
 
     async def _rebalances(self, requester: Requester, query: OneGroup) -> list[Rebalance]:
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))

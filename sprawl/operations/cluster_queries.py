@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
 
@@ -91,6 +92,10 @@ class ClusterQueries(Protocol):
 
         Raises `ClusterRefusedError`.
         """
+        ...
+
+    async def traffic_drops(self) -> list[TrafficDrop]:
+        """Returns the topics that get far fewer records than usual. Raises `ClusterRefusedError`."""
         ...
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:

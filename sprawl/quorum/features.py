@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
+from sprawl.config.topics import TRAFFIC_DROP_LEVEL
 from sprawl.quorum.image import BrokerImage, MetadataImage
 from sprawl.quorum.records import FeatureLevelRecord, MetadataRecord
 from sprawl.quorum.voters import KRAFT_VERSION
@@ -69,7 +70,7 @@ TABLE_ERASURE: Final = "sprawl.table.erasure"
 _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
 
 DELAY_LIMITS: Final = "sprawl.delay.limits"
-"""Brokers that obey `sprawl.max.delay.ms` of groups register with this feature."""
+"""Brokers that obey `sprawl.max.delay.ms` and `sprawl.traffic.drop.level` register with this feature."""
 
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
@@ -176,12 +177,13 @@ def check_all_support(brokers: Iterable[BrokerImage], level: int) -> None:
 
 
 def check_topic_settings(brokers: Collection[BrokerImage], names: Collection[str]) -> None:
-    """Refuses settings at which an older registered broker would stop, or keep erased rows. Raises `ApiError`."""
-    if _ERASE_LAG in names and (old := [str(broker.id) for broker in brokers if TABLE_ERASURE not in broker.features]):
-        raise ApiError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {', '.join(old)} runs an older version, which would ignore {_ERASE_LAG}: upgrade it first",
-        )
+    """Refuses settings at which an older registered broker would stop, or that it would ignore. Raises `ApiError`."""
+    for name, feature in ((_ERASE_LAG, TABLE_ERASURE), (TRAFFIC_DROP_LEVEL, DELAY_LIMITS)):
+        if name in names and (old := [str(broker.id) for broker in brokers if feature not in broker.features]):
+            raise ApiError(
+                ErrorCode.UNSUPPORTED_VERSION,
+                f"broker {', '.join(old)} runs an older version, which would ignore {name}: upgrade it first",
+            )
     if any(
         name.startswith(("confluent.", "diskless.", "redpanda.", "sprawl.")) and name != _FIRST_TOPIC_SETTING
         for name in names

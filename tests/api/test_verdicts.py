@@ -132,3 +132,17 @@ async def test_a_rebalance_needs_the_right_to_read_the_group(tmp_path: Path) -> 
         await ConsumerMember(api).join()
         await deny(api, "group", "billing", "read")
         assert (await api.ask("POST", "/v1/groups/billing/rebalances", {}))[0] == 403
+
+
+async def test_commit_times_and_member_changes_are_told_to_those_who_may_describe_the_group(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        before = api.world.runtime.clock.wall_ms()
+        await behind(api, 2)
+        await ConsumerMember(api).join()
+        await api.world.watch.measure()
+        (row,) = await api.get("/v1/groups/billing/lag")
+        assert before <= row["committed_at"] <= api.world.runtime.clock.wall_ms()
+        assert [change["kind"] for change in await api.get("/v1/groups/billing/member-changes")] == ["joined"]
+        assert [verdict["members"] for verdict in await api.get("/v1/verdicts")] == [1]
+        await deny(api, "group", "billing", "describe")
+        assert (await api.ask("GET", "/v1/groups/billing/member-changes"))[0] == 403

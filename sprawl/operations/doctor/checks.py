@@ -21,7 +21,7 @@ from sprawl.operations.doctor.kinds import (
     unchecked,
 )
 from sprawl.operations.doctor.lag import check_lags, check_verdicts
-from sprawl.operations.doctor.load import check_loads
+from sprawl.operations.doctor.load import check_loads, check_traffic
 from sprawl.operations.doctor.machines import check_machines
 from sprawl.operations.doctor.partitions import check_damage, check_leaders, check_replicas
 from sprawl.operations.doctor.settings import check_settings
@@ -50,6 +50,7 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *check_lags(facts, most_lag),
         *check_settings(facts),
         *check_loads(facts),
+        *check_traffic(facts),
         *check_backup(facts),
     ]
     findings += list(check_alerts(facts, findings))

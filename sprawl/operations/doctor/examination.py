@@ -171,6 +171,7 @@ async def facts_of(
         features=[] if silent else await attempt(DoctorCheck.SETTINGS, list_features(cluster), []),
         alerts=alerts or (),
         verdicts=verdicts or (),
+        traffic_drops=() if silent or alerts is None else await attempt(DoctorCheck.LOAD, cluster.traffic_drops(), []),
         skipped=(*(NOT_QUICK if quick else ()), *((DoctorCheck.LOAD, DoctorCheck.ALERTS) if alerts is None else ())),
     )
     if silent:

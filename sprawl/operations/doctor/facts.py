@@ -12,6 +12,7 @@ from sprawl.contract.diagnosis import (
     DoctorCheck,
 )
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk
@@ -50,6 +51,7 @@ class Facts:
     deserted: Collection[str] = ()
     """Groups without members."""
     verdicts: Sequence[Verdict] = ()
+    traffic_drops: Sequence[TrafficDrop] = ()
     features: Sequence[FeatureLevel] = ()
     """Features with their level, and the highest that all brokers support."""
     alerts: Sequence[Alert] = ()

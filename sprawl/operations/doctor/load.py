@@ -1,4 +1,4 @@
-"""Describes the load of each node. The node's alert decides whether it is overloaded, and what helps."""
+"""Describes the load of each node, and drops of traffic. A node's alert decides whether it is overloaded."""
 
 from __future__ import annotations
 
@@ -14,13 +14,25 @@ from sprawl.contract.diagnosis import (
 from sprawl.operations.doctor.alerts import alerts_of, level_of
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.doctor.kinds import (
+    NAMED_MOST,
     ProblemKind,
     passed,
+    topics_of,
     unchecked,
 )
 from sprawl.operations.loads import load_sentence
 
 OVERLOADED: Final = ProblemKind("overloaded", DoctorCheck.LOAD, Level.WARNING, "alerts.md#sprawlnodeoverloaded")
+TRAFFIC_DROPPED: Final = ProblemKind(
+    "traffic-dropped", DoctorCheck.LOAD, Level.ADVICE, "monitoring.md#traffic-has-dropped"
+)
+
+
+def check_traffic(facts: Facts) -> Iterator[Finding]:
+    """Joins the drops that are advice, because one producer may feed many topics. A warning comes as an alert."""
+    if drops := [drop for drop in facts.traffic_drops if drop.level is Level.ADVICE]:
+        cause = "; ".join(drop.cause for drop in drops[:NAMED_MOST])
+        yield TRAFFIC_DROPPED.about(topics_of(drop.topic for drop in drops), cause, drops[0].step)
 
 
 def check_loads(facts: Facts) -> Iterator[Finding]:

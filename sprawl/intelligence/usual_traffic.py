@@ -1,0 +1,150 @@
+"""Learns the usual traffic of one topic from its log ends, and notices a drop. No I/O, no clock.
+
+The records of the last ten minutes are compared with the median of the same time in the last seven days. The limit
+follows from the lowest such ratio of each day, so a noisy topic gets a low one. A topic without a limit is only checked
+for a full stop. `python -m tools.forecast.drops` measures both rules on real traces.
+"""
+
+from __future__ import annotations
+
+from array import array
+from dataclasses import dataclass
+from math import isnan, nan
+from statistics import median_low
+from typing import Final
+
+from msgspec import Struct, field
+
+_DAY_MINUTES: Final = 1440
+_DAYS: Final = 7
+_SLOT_MINUTES: Final = 5
+_DAY_SLOTS: Final = _DAY_MINUTES // _SLOT_MINUTES
+_WINDOW_SLOTS: Final = 2
+_WINDOW_MINUTES: Final = _WINDOW_SLOTS * _SLOT_MINUTES
+_KEPT_SLOTS: Final = _DAYS * _DAY_SLOTS + _WINDOW_SLOTS
+_LEAST_DAYS: Final = 2
+"""Days that the median needs, and further days that the limit needs."""
+_LEAST_RECORDS: Final = 50
+"""Expected records below which their absence may be chance."""
+_MARGIN: Final = 0.75
+"""Part of a usual day's lowest ratio that is the limit."""
+_RECOVERY: Final = 1.2
+"""Times the limit at which a drop ends."""
+_STOP_MINUTES: Final = 3
+_STOP_RUNS: Final = 10
+"""A stop is reported for so many times as long as the traffic had lasted, because an import ends, too."""
+
+
+@dataclass(frozen=True, slots=True)
+class TrafficShortfall:
+    minutes: int
+    records: float
+    usual: float
+    """Records that were expected in these minutes."""
+    limit: float | None
+    """Least part of the usual records; None for a full stop of a topic without a limit."""
+
+
+class TrafficPast(Struct):
+    """The stored part of `UsualTraffic`. Minutes, slots and days count from 1970."""
+
+    slot: int = 0
+    """The slot after the last one of `counts`."""
+    counts: bytes = b""
+    """Records in each slot, as floats of four bytes; NaN: unknown."""
+    lowest_ratios: dict[int, float] = field(default_factory=dict)
+    longest_pauses: dict[int, int] = field(default_factory=dict)
+    """Minutes without a record, by the day on which they ended."""
+
+
+class UsualTraffic:
+    def __init__(self, past: TrafficPast) -> None:
+        """Raises `ValueError` for damaged counts."""
+        self._slot = past.slot
+        self._counts = array("f", past.counts)
+        self._lowest_ratios = past.lowest_ratios
+        self._longest_pauses = past.longest_pauses
+        self.end = 0
+        self._minute = -1
+        self._end_at_slot: int | None = None
+        self._run_minutes = 0
+        """Length of the latest run of minutes with records."""
+        self._run_records = 0
+        self._pause_minutes = 0
+        self._limit = 0.0
+        self._below_limit: TrafficShortfall | None = None
+
+    def past(self) -> TrafficPast:
+        return TrafficPast(self._slot, self._counts.tobytes(), self._lowest_ratios, self._longest_pauses)
+
+    def note(self, minute: int, end: int) -> None:
+        """Takes the sum of all log ends at the start of a minute. A minute without a call is unknown, not empty."""
+        if end < self.end or minute < self._minute:  # lost records, or a corrected clock
+            self._end_at_slot = None
+        elif minute == self._minute + 1:
+            self._note_minute(minute // _DAY_MINUTES, end - self.end)
+        self._minute, self.end = minute, end
+        if minute % _SLOT_MINUTES == 0:
+            self._close_slot(minute // _SLOT_MINUTES)
+            self._compare(minute // _DAY_MINUTES)
+
+    def shortfall(self) -> TrafficShortfall | None:
+        if self._limit:
+            return self._below_limit
+        pause = self._pause_minutes
+        if min(pause, self._run_minutes) < _STOP_MINUTES or pause > min(_STOP_RUNS * self._run_minutes, _DAY_MINUTES):
+            return None
+        usual = pause * self._run_records / self._run_minutes
+        is_unusual = usual >= _LEAST_RECORDS and pause > 2 * max(self._longest_pauses.values(), default=0)
+        return TrafficShortfall(pause, 0, usual, None) if is_unusual else None
+
+    def _note_minute(self, day: int, records: int) -> None:
+        if not records:
+            self._pause_minutes += 1
+            return
+        if self._pause_minutes:
+            if self._run_minutes:
+                self._longest_pauses[day] = max(self._longest_pauses.get(day, 0), self._pause_minutes)
+            self._pause_minutes = self._run_minutes = self._run_records = 0
+        self._run_minutes += 1
+        self._run_records += records
+
+    def _close_slot(self, slot: int) -> None:
+        passed = slot - self._slot
+        if passed == 1 and self._end_at_slot is not None:
+            self._counts.append(self.end - self._end_at_slot)
+        elif passed < 0:
+            del self._counts[passed:]
+        elif self._counts:
+            self._counts.extend([nan] * min(passed, _KEPT_SLOTS))
+        del self._counts[:-_KEPT_SLOTS]
+        self._slot, self._end_at_slot = slot, self.end
+
+    def _window(self, days_ago: int) -> float:
+        end = len(self._counts) - days_ago * _DAY_SLOTS
+        return sum(self._counts[end - _WINDOW_SLOTS : end]) if end >= _WINDOW_SLOTS else nan
+
+    def _usual(self) -> float:
+        """Returns the median, or last week's records if these are fewer, as on a weekend; 0 if it is not known."""
+        windows = [self._window(days_ago) for days_ago in range(1, _DAYS + 1)]
+        known = [records for records in windows if not isnan(records)]
+        median = median_low(known) if len(known) >= _LEAST_DAYS else 0.0
+        return median if isnan(windows[-1]) else min(median, windows[-1])
+
+    def _compare(self, today: int) -> None:
+        week = range(today - _DAYS, today + 1)
+        self._lowest_ratios = {day: ratio for day, ratio in self._lowest_ratios.items() if day in week}
+        self._longest_pauses = {day: pause for day, pause in self._longest_pauses.items() if day in week}
+        # The median, because one outage must not hide the next.
+        earlier = [ratio for day, ratio in self._lowest_ratios.items() if day < today]
+        self._limit = _MARGIN * median_low(earlier) if len(earlier) >= _LEAST_DAYS else 0.0
+        records, usual = self._window(0), self._usual()
+        if isnan(records):
+            return
+        if usual < _LEAST_RECORDS:
+            self._below_limit = None
+            return
+        ratio = records / usual
+        self._lowest_ratios[today] = min(self._lowest_ratios.get(today, 1.0), ratio)
+        is_low = ratio < (self._limit if self._below_limit is None else self._limit * _RECOVERY)
+        self._below_limit = TrafficShortfall(_WINDOW_MINUTES, records, usual, self._limit) if is_low else None
