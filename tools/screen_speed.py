@@ -112,7 +112,7 @@ async def measure(bootstrap: str, node: Sequence[psutil.Process] = ()) -> None:
 async def _surveyed(access: ClusterAccess) -> None:
     """Waits for what the screens ask ahead."""
     await access.survey.facts.get(access.session)
-    await access.survey.group_sizes(access.session)
+    await access.survey.groups.get(access.session)
 
 
 async def _opened(app: AdminApp, text: str, node: Sequence[psutil.Process]) -> Opening:

@@ -19,8 +19,9 @@ import pytest
 from msgspec import to_builtins
 
 from compat_tests import brokers
+from sprawl.contract.cures import Cure, CuredPartition, CurePlan
 from sprawl.contract.events import ClusterEvent
-from sprawl.contract.verdicts import VerdictKind
+from sprawl.contract.verdicts import MemberChange, MemberChangeKind, VerdictKind
 from sprawl.operations.disks import Disk
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.facts import Facts
@@ -454,6 +455,46 @@ def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> Non
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")
         assert asked == [{"to": "earliest", "plan": True}, {"to": "earliest"}]
+
+
+def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> None:
+    cluster = PretendedCluster()
+    name = cluster.ask("/v1/groups")[4]["id"]
+    crash = MemberChange(MemberChangeKind.TIMED_OUT, cluster.now - 600_000, "billing-7", "10.0.3.17")
+    cure = Cure("resume", "orders.placed")
+    worst = verdict_of(VerdictKind.STALLED_PARTITION, group=name, cures=(cure,), last_departure=crash)
+    verdicts = [*cluster.ask("/v1/verdicts"), to_builtins(worst)]
+    lags = cluster.ask(f"/v1/groups/{name}/lag")
+    moves = [CuredPartition(cure.topic, 1, 7, 184_000)]
+    obstacles = [None, None, "stop its consumers"]
+    bodies: list[Any] = []
+
+    def plan(id: str, **body: Any) -> Any:
+        bodies.append(body)
+        return to_builtins(CurePlan("move the group", ["skipped: 9 offsets"], moves, obstacles.pop()))
+
+    cluster.answers["/v1/verdicts"] = lambda group="": [row for row in verdicts if group in ("", row["group"])]
+    cluster.answers["/v1/groups/{id}/member-changes"] = lambda id: [to_builtins(crash)]
+    cluster.answers["/v1/groups/{id}/lag"] = lambda id: lags
+    cluster.posts["/v1/groups/{id}/cures"] = plan
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/groups")
+        page.click("tbody tr:first-child a", name)
+        page.shows("billing-7 on 10.0.3.17, vanished without leaving", "1 crashed or timed out", "billing-0@10.0.3.10")
+        page.find("a[href='#/topics/orders.placed?partition=1&offset=184000']")
+        badge, text = page.find(".verdict .badge").rect, page.find(".verdict p").rect
+        assert badge["y"] + badge["height"] <= text["y"]
+        page.click("button", "Resume at the oldest record")
+        page.shows("skipped: 9 offsets", "stop its consumers")
+        page.find("dialog .primary:disabled")
+        page.click("dialog button", "Cancel")
+        page.click("button", "Resume at the oldest record")
+        page.click("dialog .primary:enabled")
+        page.shows("has not moved yet in 1 partition")
+        lags[1]["committed_offset"] += 1
+        page.shows("The group moves again")
+        assert [body.get("plan") for body in bodies] == [True, True, None]
+        assert page.problems() == []
 
 
 def test_a_view_that_fails_leaves_the_menu(page: Browser) -> None:

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
+from sprawl.contract.verdicts import Verdict
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.groups import (
@@ -68,6 +69,10 @@ class Read:
     starts: Mapping[Partition, int] = field(default_factory=dict)
     """Start offsets of a share group; -1 where no member has read."""
 
+    @property
+    def topics(self) -> set[str]:
+        return {topic for topic, _ in (*self.commits, *self.left, *self.assigned)}
+
     def new(self, partitions: Mapping[str, Iterable[int]]) -> set[Partition]:
         """Returns the partitions that the group reads without a commit. `partitions`: those of all topics."""
         if self.type.lower() == SHARE:
@@ -84,15 +89,17 @@ async def group_lags(cluster: ClusterQueries, markers: MarkerEnds | None = None)
     begins, ends = await asyncio.gather(
         known_offsets(cluster, placed, EARLIEST), known_offsets(cluster, placed, LATEST)
     )
-    return lags_of(groups, partitions, begins, ends, await known_markers(cluster) if markers is None else markers)
+    if markers is None:
+        markers = marker_ends(await known_verdicts(cluster))
+    return lags_of(groups, partitions, begins, ends, markers)
 
 
-async def known_markers(cluster: ClusterQueries) -> MarkerEnds:
+async def known_verdicts(cluster: ClusterQueries) -> list[Verdict]:
     """Returns none if the cluster tells no verdicts. The lag then counts offsets, as Kafka's tools do."""
     try:
-        return marker_ends(await cluster.verdicts() or ())
+        return await cluster.verdicts() or []
     except ClusterRefusedError:
-        return {}
+        return []
 
 
 def lags_of(

@@ -16,8 +16,8 @@ from sprawl.contract.cures import UnreadWarning
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of, value_without_own
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
-from sprawl.operations.group_lags import Read, known_markers, read_by_groups
-from sprawl.operations.groups import MarkerEnds
+from sprawl.operations.group_lags import Read, known_verdicts, read_by_groups
+from sprawl.operations.groups import MarkerEnds, marker_ends
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
 from sprawl.runtime.turns import in_turns
 
@@ -110,7 +110,7 @@ class TopicReaders:
 
     async def _behind_markers(self, group: str, part: Partition, offset: int) -> int:
         if self._markers is None:
-            self._markers = await known_markers(self._cluster)
+            self._markers = marker_ends(await known_verdicts(self._cluster))
         return self._markers.get((group, part, offset), offset)
 
 

@@ -128,6 +128,7 @@ class PretendedCluster:
             "/v1/groups/{id}": self._group,
             "/v1/groups/{id}/lag": self._lag,
             "/v1/groups/{id}/lag/history": self._lag_history,
+            "/v1/groups/{id}/member-changes": lambda id: [],
             "/v1/groups/{id}/rebalances": self._rebalances,
             "/v1/groups/{id}/deliveries": self._deliveries,
             "/v1/doctor": lambda checks="all": [],
@@ -370,6 +371,7 @@ class PretendedCluster:
                 kind=VerdictKind.WELL,
                 level=Level.OK,
                 cause=f"group {name} keeps up with orders.placed",
+                members=3,
             )
             for name in names
         ]
@@ -415,6 +417,7 @@ class PretendedCluster:
                 "next_offset": 184_000 + at * 211 % 700,
                 "lag": at * 211 % 700,
                 "lag_seconds": round(at * 0.7, 1),
+                "committed_at": self.now - 4000,
             }
             for at in range(12)
         ]

@@ -15,11 +15,12 @@ from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
 from sprawl.admin.session import Session
+from sprawl.contract.verdicts import Verdict
 from sprawl.operations.doctor.examination import facts_of
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.group_lags import GroupLagSummary, known_markers, lags_of, read_by_groups
-from sprawl.operations.groups import MarkerEnds
+from sprawl.operations.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
+from sprawl.operations.groups import marker_ends
 from sprawl.operations.layout import Placed, layout, leaders
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 
@@ -100,11 +101,11 @@ class Survey:
         self.layout: Kept[Sequence[Placed]] = Kept(layout)
         self.ends = Kept(self._ask_ends)
         self.begins = Kept(self._ask_begins, young=10.0)
-        self._read = Kept(read_by_groups)
-        self._markers: Kept[MarkerEnds] = Kept(known_markers, young=10.0, first={})
+        self.groups = Kept(read_by_groups)
+        self.verdicts: Kept[list[Verdict]] = Kept(known_verdicts, young=10.0, first=[])
         self.facts = Kept(self._ask_facts, young=10.0)
         """Facts for the doctor."""
-        self._all = (self.layout, self.ends, self.begins, self._read, self._markers, self.facts)
+        self._all = (self.layout, self.ends, self.begins, self.groups, self.verdicts, self.facts)
 
     async def prepare(self, session: Session) -> None:
         """Fetches data before a screen needs it. Hides errors, because the screen asks again."""
@@ -115,13 +116,9 @@ class Survey:
     async def group_lags(self, session: Session) -> list[GroupLagSummary]:
         """Raises `ClusterRefusedError`."""
         read, placed, begins, ends = await asyncio.gather(
-            self._read.get(session), self.layout.get(session), self.begins.get(session), self.ends.get(session)
+            self.groups.get(session), self.layout.get(session), self.begins.get(session), self.ends.get(session)
         )
-        return lags_of(read, by_topic(leaders(placed)), begins, ends, await self._markers.get(session))
-
-    async def group_sizes(self, session: Session) -> dict[str, int | None]:
-        """Returns the number of members by group; None: unknown. Raises `ClusterRefusedError`."""
-        return {each.name: each.members for each in await self._read.get(session)}
+        return lags_of(read, by_topic(leaders(placed)), begins, ends, marker_ends(await self.verdicts.get(session)))
 
     @property
     def renewing(self) -> bool:

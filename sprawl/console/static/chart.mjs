@@ -64,12 +64,41 @@ function options(width, series, format, last, fractions) {
   };
 }
 
+/** Draws each event as a dashed line with its sign. Each kind has its own height, because a join often follows a crash. */
+function drawEvents(chart, events) {
+  const { ctx: canvas, bbox: area } = chart;
+  const scale = window.devicePixelRatio;
+  const labels = [...new Set(events.map((event) => event.label))].sort();
+  canvas.save();
+  Object.assign(canvas, { font: `${12 * scale}px sans-serif`, textAlign: "center", textBaseline: "bottom", lineWidth: scale });
+  canvas.setLineDash([3 * scale, 3 * scale]);
+  for (const event of events) {
+    const x = Math.min(chart.valToPos(event.at / 1000, "x", true), area.left + area.width);
+    const top = area.top + 13 * scale * labels.indexOf(event.label);
+    if (x < area.left) continue;
+    Object.assign(canvas, { strokeStyle: colour(event.colour), fillStyle: colour(event.colour) });
+    canvas.stroke(new Path2D(`M${x} ${top}V${area.top + area.height}`));
+    canvas.fillText(event.sign, x, top);
+  }
+  canvas.restore();
+}
+
+function EventLegend({ events }) {
+  const kinds = new Map(events.map((event) => [event.label, event]));
+  const countOf = (label) => events.filter((event) => event.label === label).length;
+  return html`<p class="chart-events">
+    ${[...kinds].map(([label, event]) => html`<span><b style=${{ color: `var(${event.colour})` }}>${event.sign}</b> ${countOf(label)} ${label}</span>`)}
+  </p>`;
+}
+
 /**
  * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash, sparse}. A sparse line
  * goes on across missing values. `last` names the time of the last values, which are shown unless the pointer is at others.
- * `fractions`: `format` shows parts of 1.
+ * `fractions`: `format` shows parts of 1. `events`: {at, label, sign, colour}, which are marked at their times.
  */
-export function Chart({ label, times, series, format, last = "now", fractions = false }) {
+export function Chart({ label, times, series, format, last = "now", fractions = false, events = [] }) {
+  const marked = useRef(null);
+  marked.current = events.filter((event) => event.at >= times[0]);
   const box = useRef(null);
   const chart = useRef(null);
   const [dark, setDark] = useState(DARK.matches);
@@ -82,7 +111,8 @@ export function Chart({ label, times, series, format, last = "now", fractions = 
   const data = [times.map((at) => at / 1000), ...series.map((each) => each.values)];
   useEffect(() => {
     const element = box.current;
-    const made = new window.uPlot(options(element.clientWidth, series, format, last, fractions), data, element);
+    const hooks = { draw: [(drawn) => drawEvents(drawn, marked.current)] };
+    const made = new window.uPlot({ ...options(element.clientWidth, series, format, last, fractions), hooks }, data, element);
     chart.current = made;
     const observer = new ResizeObserver(() => made.setSize({ width: element.clientWidth, height: HEIGHT }));
     observer.observe(element);
@@ -93,9 +123,10 @@ export function Chart({ label, times, series, format, last = "now", fractions = 
   }, [dark, shape, fractions]);
   useEffect(() => {
     chart.current.setData(data);
-  }, [times, ...series.map((each) => each.values)]);
+  }, [times, events.length, ...series.map((each) => each.values)]);
   const now = series.map((each) => `${each.label} ${format(each.values.findLast((value) => value !== null) ?? null)}`);
-  return html`<div class="chart" role="img" aria-label=${`${label}: ${now.join(", ")}`} ref=${box}></div>`;
+  return html`<div class="chart" role="img" aria-label=${`${label}: ${now.join(", ")}`} ref=${box}></div>
+    ${marked.current.length > 0 && html`<${EventLegend} events=${marked.current} />`}`;
 }
 
 /** A part of a whole as a bar, with a mark for its expected limit. `plain`: a full bar is nothing bad. */

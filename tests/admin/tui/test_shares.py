@@ -41,7 +41,7 @@ def access(told: dict[str, Any]) -> ClusterAccess:
             raise ClusterRefusedError("no broker serves HTTP")
         return convert(told[path], answer)
 
-    return cast("ClusterAccess", SimpleNamespace(session=None, get=get))
+    return cast("ClusterAccess", SimpleNamespace(session=SimpleNamespace(now_ms=int), get=get))
 
 
 @pytest.fixture
@@ -66,7 +66,7 @@ async def test_deliveries_and_dead_letters_are_shown(settings: list[dict[str, An
     settings.append(SimpleNamespace(name="errors.deadletterqueue.topic.name", value="dlq.mails"))
     view = GroupOffsetsView("mails", share=True)
     found = await view.look(access(TOLD))
-    assert found.rows[0].cells == ("mails", "0", 7, 12, 5, 2.5, "2 x 1, 1 x 3", "4.0 s", "2 members")
+    assert found.rows[0].cells == ("mails", "0", 7, 12, 5, 2.5, None, "2 x 1, 1 x 3", "4.0 s", "2 members")
     assert [note.text for note in found.notes] == [
         "Stable, 2 members, coordinator 1",
         "5 records, 2.5 s",
@@ -81,7 +81,7 @@ async def test_deliveries_and_dead_letters_are_shown(settings: list[dict[str, An
 async def test_share_group_view_names_settings_for_missing_columns() -> None:
     view = GroupOffsetsView("mails", share=True)
     found = await view.look(access({}))
-    assert found.rows[0].cells == ("mails", "0", 7, 12, 5, None, None, None, "2 members")
+    assert found.rows[0].cells == ("mails", "0", 7, 12, 5, None, None, None, None, "2 members")
     assert "not in seconds: no broker serves HTTP" in found.notes[1].text
     assert "errors.deadletterqueue.topic.name is not set" in found.notes[-1].text
     (turn,) = view.turns()

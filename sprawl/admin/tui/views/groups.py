@@ -6,8 +6,11 @@ import asyncio
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Final
 from urllib.parse import quote
+
+from msgspec.structs import asdict
 
 from sprawl.admin.session import Session
 from sprawl.admin.times import MINUTES, age_text, change, counts_text, lasted, local, stood_still, summary
@@ -15,14 +18,16 @@ from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Plot, Turn, View, ViewContent
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import ListedView
-from sprawl.admin.tui.views.messages import place_of
+from sprawl.admin.tui.views.messages import MessagesView, place_of
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
+from sprawl.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.contract.deliveries import DeliveryCount, PartitionDeliveries
+from sprawl.contract.diagnosis import Level, some_names
 from sprawl.contract.groups import LagRow, Rebalance, RebalanceOutcome
-from sprawl.contract.verdicts import Verdict
+from sprawl.contract.verdicts import MemberChange, MemberChangeKind, Verdict
 from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.group_lags import GroupLagSummary
+from sprawl.operations.group_lags import GroupLagSummary, Read
 from sprawl.operations.groups import (
     DEAD,
     EMPTY,
@@ -37,19 +42,45 @@ from sprawl.operations.groups import (
 from sprawl.operations.seeking import Aim, plan_seek, seek, targets
 
 _VERDICTS_SHOWN: Final = 2
-_TYPE: Final = 2
+_TYPE: Final = 6
 """Place of a group's type in its row."""
+_LEVEL_TONES: Final = {Level.WARNING: Tone.BAD, Level.UNKNOWN: Tone.WARNING, Level.ADVICE: Tone.WARNING}
+_DEPARTURES: Final = {
+    MemberChangeKind.LEFT: "left in order",
+    MemberChangeKind.TIMED_OUT: "vanished without leaving",
+    MemberChangeKind.STOPPED_POLLING: "stopped polling",
+}
+_CURE_KEYS: Final[Mapping[str, tuple[str, str]]] = {
+    CureKind.KEEP: ("K", "keep unread"),
+    CureKind.RESUME: ("U", "resume at oldest"),
+    CureKind.REWIND: ("W", "read skipped"),
+    CureKind.REJOIN: ("J", "rejoin member"),
+}
 
 
 class GroupsView(View):
     name = "groups"
     command = "group list"
     every = 5.0
-    columns = header("NAME", "STATE", "(TYPE)", "MEMBERS>", "(COORDINATOR>)", "PARTITIONS>", "LAG>")
+    columns = header(
+        "NAME", "VERDICT", "MEMBERS>", "LAG>", "TOPICS", "(STATE)", "(TYPE)", "(COORDINATOR>)", "(PARTITIONS>)"
+    )
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        lags, sizes = await asyncio.gather(access.group_lags(), access.survey.group_sizes(access.session))
-        return ViewContent(tuple(_group_row(each, sizes.get(each.name)) for each in lags))
+        """Lists the worst group first, and groups without a verdict last."""
+        survey, session = access.survey, access.session
+        lags, groups, verdicts = await asyncio.gather(
+            access.group_lags(), survey.groups.get(session), survey.verdicts.get(session)
+        )
+        reads = {group.name: group for group in groups}
+        gravest: dict[str, Verdict] = {}
+        for verdict in sorted(verdicts, key=lambda verdict: verdict.gravity):
+            gravest.setdefault(verdict.group, verdict)
+        places = {name: place for place, name in enumerate(gravest)}
+        lags.sort(key=lambda lag: places.get(lag.name, len(places)))
+        return ViewContent(
+            tuple(_group_row(lag, reads[lag.name], gravest.get(lag.name)) for lag in lags if lag.name in reads)
+        )
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(row.key, share=row.cells[_TYPE] == SHARE)
@@ -58,9 +89,12 @@ class GroupsView(View):
         return Change("S", "seek", _seek, QUESTION), Change("X", "delete", _delete)
 
 
-def _group_row(each: GroupLagSummary, members: int | None) -> Row:
-    cells = each.name, each.state, each.type, members, str(each.coordinator), each.partitions, each.lag
-    return Row(each.name, cells, Tone.FAINT if each.state in (EMPTY, DEAD) else Tone.PLAIN)
+def _group_row(lag: GroupLagSummary, read: Read, verdict: Verdict | None) -> Row:
+    tone = Tone.FAINT if lag.state in (EMPTY, DEAD) else Tone.PLAIN
+    kind = None if verdict is None else str(verdict.kind)
+    topics = some_names(sorted(read.topics), 2) or None
+    cells = lag.name, kind, read.members, lag.lag, topics, lag.state, lag.type, str(lag.coordinator), lag.partitions
+    return Row(lag.name, cells, tone if verdict is None else _LEVEL_TONES.get(verdict.level, tone))
 
 
 class ShareGroupsView(ListedView):
@@ -83,7 +117,18 @@ class GroupOffsetsView(View):
 
     name = "group"
     empty = "it has read nothing yet"
-    columns = header("TOPIC", "#>", "READ TO>", "ENDS>", "LAG>", "SECONDS>", "(DELIVERIES)", "(OLDEST LOCK)", "READ BY")
+    columns = header(
+        "TOPIC",
+        "#>",
+        "READ TO>",
+        "ENDS>",
+        "LAG>",
+        "SECONDS>",
+        "(COMMITTED)",
+        "(DELIVERIES)",
+        "(OLDEST LOCK)",
+        "READ BY",
+    )
 
     def __init__(self, group: str, *, share: bool | None = None) -> None:
         """`share`: its members share partitions. None: the cluster is asked."""
@@ -92,6 +137,7 @@ class GroupOffsetsView(View):
         self._share = share
         self._letters = ""
         """The topic that its dead letters go to."""
+        self._cures: list[Cure] = []
         self.title = group
         self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
@@ -104,10 +150,12 @@ class GroupOffsetsView(View):
             self._deliveries(access),
             self._shared_notes(access) if self._share else self._rebalances(access),
         )
-        seconds = {f"{row.topic}-{row.partition}": row.lag_seconds for row in lags}
+        verdicts = sorted(progress.verdicts, key=lambda verdict: verdict.gravity)
+        self._cures = [cure for verdict in verdicts for cure in verdict.cures]
+        measured = {f"{row.topic}-{row.partition}": row for row in lags}
         delivered = {f"{row.topic}-{row.partition}": row for row in deliveries}
         unknown = f"; not in seconds: {problem}" if problem else ""
-        known = [age for age in seconds.values() if age is not None]
+        known = [row.lag_seconds for row in lags if row.lag_seconds is not None]
         records = sum(position.lag or 0 for position in progress.positions.values())
         silent = sum(position.lag is None for position in progress.positions.values())
         missing = f", without {silent} partitions that did not answer" if silent else ""
@@ -118,10 +166,10 @@ class GroupOffsetsView(View):
                 f"{progress.group.state}, {len(progress.group.members)} members, coordinator {progress.coordinator}",
             ),
             Note("lag", lag),
-            *_verdict_notes(progress.verdicts),
+            *_verdict_notes(verdicts),
             *([_delivery_note(list(delivered.values()))] if delivered else []),
         ]
-        return ViewContent(tuple(_rows(progress, seconds, delivered)), (*notes, *more))
+        return ViewContent(tuple(_rows(progress, measured, delivered, access.session.now_ms())), (*notes, *more))
 
     async def _lags(self, access: ClusterAccess, coordinator: int) -> tuple[list[LagRow], str]:
         """Returns the lags that Sprawl's HTTP API tells, or the reason why it does not."""
@@ -151,6 +199,13 @@ class GroupOffsetsView(View):
         self._letters = await _letters_of(access.session, self._group)
         return (Note("dead letters", self._letters or f"are not kept: {DEAD_LETTER_QUEUE} is not set for this group"),)
 
+    def open(self, row: Row) -> View:
+        """Shows the records from the next unread one on. Those at the committed offset may be deleted."""
+        topic, partition, offset, end, lag = row.cells[:5]
+        if not self._share and isinstance(end, int) and isinstance(lag, int):
+            offset = end - lag
+        return MessagesView(str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset)))
+
     def turns(self) -> Sequence[Turn]:
         if self._share:
             return (Turn("l", "dead letters", lambda row, _: self._dead()),)
@@ -163,8 +218,33 @@ class GroupOffsetsView(View):
 
     def changes(self) -> Sequence[Change]:
         return (
+            *(
+                Change(key, label, partial(self._cure, cures), anywhere=True)
+                for kind, (key, label) in _CURE_KEYS.items()
+                if (cures := [cure for cure in self._cures if cure.kind == kind])
+            ),
             Change("S", "seek all", self._seek_all, QUESTION),
             Change("O", "seek this partition", self._seek_one, QUESTION, lambda row: str(row.cells[2])),
+        )
+
+    async def _cure(self, cures: Sequence[Cure], access: ClusterAccess, row: Row, _: str) -> Plan:
+        """Plans the cure for the selected topic, or else for the gravest. Raises `ValueError` at an obstacle."""
+        cure = next((cure for cure in cures if row.cells[:1] == (cure.topic,)), cures[0])
+        path = f"{self._path}/cures"
+        plan = await access.post(path, CureOptions(**asdict(cure), plan=True), answer=CurePlan)
+        if plan.obstacle:
+            raise ValueError(plan.obstacle)
+        moves = [
+            f"{part.topic}-{part.partition}: {text_of(part.committed)} -> {text_of(part.target)}"
+            for part in plan.partitions[:_SHOWN]
+            if part.target != part.committed
+        ]
+        return Plan(
+            f"Cure group {self._group}?",
+            [plan.action, *plan.effects, *moves],
+            f"{cure.command(self._group).removeprefix('sprawl-admin ')} --yes",
+            lambda access: access.post(path, cure, answer=CurePlan),
+            "done: READ TO shows whether the group moves" if plan.partitions else f"done: {plan.action}",
         )
 
     async def _seek_all(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
@@ -175,12 +255,17 @@ class GroupOffsetsView(View):
         return await seek_plan(access, self._group, answer, share=bool(self._share), only=only)
 
 
-def _verdict_notes(verdicts: Sequence[Verdict]) -> Iterator[Note]:
-    """Shows the gravest verdicts, because the partitions need the room."""
-    tones = {"warning": Tone.BAD, "unknown": Tone.WARNING, "advice": Tone.WARNING, "ok": Tone.PLAIN}
-    gravest = sorted(verdicts, key=lambda verdict: list(tones).index(verdict.level))
+def _departure_note(change: MemberChange) -> Note:
+    member = f"{change.client}@{change.host} " if change.client else ""
+    return Note("last member", f"{member}{_DEPARTURES.get(change.kind, 'was found missing')} at {local(change.at)}")
+
+
+def _verdict_notes(gravest: Sequence[Verdict]) -> Iterator[Note]:
+    """Shows only the first verdicts, because the partitions need the room."""
+    if gravest and gravest[0].last_departure and not gravest[0].members:
+        yield _departure_note(gravest[0].last_departure)
     for verdict in gravest[:_VERDICTS_SHOWN]:
-        yield Note(verdict.kind, verdict.cause, tones[verdict.level])
+        yield Note(verdict.kind, verdict.cause, _LEVEL_TONES.get(verdict.level, Tone.PLAIN))
         if step := verdict.step_with_command:
             yield Note("next", step)
     if len(gravest) > _VERDICTS_SHOWN:
@@ -193,9 +278,9 @@ def _noun(share: bool | None) -> str:
 
 
 def _rows(
-    progress: GroupProgress, seconds: Mapping[str, float | None], delivered: Mapping[str, PartitionDeliveries]
+    progress: GroupProgress, measured: Mapping[str, LagRow], delivered: Mapping[str, PartitionDeliveries], now_ms: int
 ) -> Iterator[Row]:
-    """Returns a row for each partition. `seconds` and `delivered` are by the row's key, and may lack any."""
+    """Returns a row for each partition. `measured` and `delivered` are by the row's key, and may lack any."""
     readers: defaultdict[tuple[str, int], list[str]] = defaultdict(list)
     for member in progress.group.members:
         for topic, indexes in member.assigned.items():
@@ -207,8 +292,12 @@ def _rows(
         if key in delivered:
             counts = counts_text(delivered[key].deliveries) or None
             lock = age_text(delivered[key].oldest_lock_seconds)
+        seconds, commit = None, None
+        if lag := measured.get(key):
+            seconds = lag.lag_seconds
+            commit = None if lag.committed_at is None else f"{lasted(max(now_ms - lag.committed_at, 0))} ago"
         offsets = (position.offset, position.end, position.lag)
-        yield Row(key, (topic, str(index), *offsets, seconds.get(key), counts, lock, _readers(readers[topic, index])))
+        yield Row(key, (topic, str(index), *offsets, seconds, commit, counts, lock, _readers(readers[topic, index])))
 
 
 def _delivery_note(delivered: Sequence[PartitionDeliveries]) -> Note:

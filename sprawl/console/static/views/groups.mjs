@@ -1,4 +1,4 @@
-// Lists groups of all kinds with their lag, and shows one: lag over time, members, rebalances, dead letters.
+// Lists groups of all kinds, the worst first, and shows one: lag over time, members, rebalances, dead letters.
 
 import { ask, at as path, silentOf } from "../api.mjs";
 import { Chart } from "../chart.mjs";
@@ -8,9 +8,9 @@ import { useLive } from "../live.mjs";
 import { Badge, Empty, Fact, Facts, Heading, Loaded, Name, Panel, Search, Silent, Tabs, Under } from "../parts.mjs";
 import { useRights } from "../rights.mjs";
 import { Table } from "../table.mjs";
-import { count, duration, plural, time, visible } from "../text.mjs";
-import { NextStep, TONES } from "./findings.mjs";
+import { ago, count, duration, plural, time, visible } from "../text.mjs";
 import { Settings } from "./settings.mjs";
+import { byGravity, Kind, rankOf, recordAt, Verdicts } from "./verdicts.mjs";
 
 const LETTERS = "errors.deadletterqueue.topic.name";
 const KINDS = ["classic", "consumer", "share", "streams"];
@@ -23,28 +23,13 @@ const GroupLag = ({ lag }) =>
     ? html`<span title=${`${plural(lag.unknown_partitions, "partition")} did not answer`}>≥ ${count(lag.records)}</span>`
     : count(lag?.records);
 
-const LEVELS = ["warning", "unknown", "advice", "ok"];
-const byGravity = (one, other) => LEVELS.indexOf(one.level) - LEVELS.indexOf(other.level);
-const Kind = ({ verdict }) =>
-  html`<${Badge} tone=${["idle", "unknown"].includes(verdict.kind) && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${verdict.kind.replaceAll("-", " ")}<//>`;
+const Topics = ({ names }) =>
+  names.length ? html`<span title=${visible(names.join(", "))}><${Name}>${names[0]}<//>${names.length > 1 && ` +${names.length - 1}`}</span>` : "–";
 
-/** Shows the verdict on each topic of a group, the gravest first. */
-function Verdicts({ id }) {
-  const live = useLive(path`/v1/verdicts?group=${id}`, 10);
-  if (!live.data?.length) return live.data || live.error ? html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic yet.")}</p>` : null;
-  return html`<${Panel} title="Verdict">
-    <ul class="findings">
-      ${[...live.data].sort(byGravity).map(
-        (verdict) => html`<li class="finding ${TONES[verdict.level]}">
-          <${Kind} verdict=${verdict} />
-          <div>
-            <p>${visible(verdict.message)}</p>
-            ${verdict.remedy && html`<${NextStep} step=${verdict.remedy} command=${verdict.command} />`}
-          </div>
-        </li>`,
-      )}
-    </ul>
-  <//>`;
+/** Returns a row of the list. The gravest of the group's `verdicts` comes first. */
+function listed(group, lag, verdicts = []) {
+  const members = group.state === "Empty" ? 0 : verdicts[0]?.members;
+  return { ...group, lag, members, verdict: verdicts[0], topics: verdicts.map((verdict) => verdict.topic) };
 }
 
 const COLUMNS = [
@@ -53,8 +38,10 @@ const COLUMNS = [
     kind: "lead",
     of: (row) => html`<a href=${path`#/groups/${row.id}`}><${Name}>${row.id}<//></a><${Under}>${row.type}, ${row.verdict?.kind.replaceAll("-", " ") ?? row.state.toLowerCase()}<//>`,
   },
+  { title: "Verdict", by: (row) => rankOf(row.verdict), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
+  { title: "Members", by: (row) => row.members, kind: "number wide", of: (row) => count(row.members) },
+  { title: "Topics", by: (row) => row.topics[0] ?? "", kind: "wide", of: (row) => html`<${Topics} names=${row.topics} />` },
   { title: "State", by: (row) => row.state, kind: "wide", of: (row) => html`<${State} state=${row.state} />` },
-  { title: "Verdict", by: (row) => row.verdict && LEVELS.indexOf(row.verdict.level), kind: "wide", of: (row) => (row.verdict ? html`<${Kind} verdict=${row.verdict} />` : "–") },
   { title: "Kind", by: (row) => row.type, kind: "wide", of: (row) => row.type },
   { title: "Lag", by: (row) => row.lag?.records, kind: "number", of: (row) => html`<${GroupLag} lag=${row.lag} />` },
   { title: "Behind by", by: (row) => row.lag?.seconds, kind: "number", of: (row) => duration(row.lag?.seconds) },
@@ -64,7 +51,8 @@ export function Groups() {
   const live = useLive("/v1/groups", 10);
   const lags = useLive("/v1/lags", 10);
   const verdicts = useLive("/v1/verdicts", 10);
-  const gravest = new Map([...(verdicts.data ?? [])].sort(byGravity).reverse().map((verdict) => [verdict.group, verdict]));
+  const judged = new Map((verdicts.data ?? []).map((verdict) => [verdict.group, []]));
+  for (const verdict of (verdicts.data ?? []).toSorted(byGravity)) judged.get(verdict.group).push(verdict);
   const [search, setSearch] = useState("");
   const [kind, setKind] = useState("");
   const may = useRights();
@@ -82,8 +70,9 @@ export function Groups() {
     <${Loaded} live=${live} what="groups">
       ${(groups) => {
         const rows = groups
-          .filter((each) => each.id.toLowerCase().includes(wanted) && (!kind || each.type === kind))
-          .map((each) => ({ ...each, lag: byGroup.get(each.id), verdict: gravest.get(each.id) }));
+          .map((group) => listed(group, byGroup.get(group.id), judged.get(group.id)))
+          .filter((row) => [row.id, ...row.topics].some((name) => name.toLowerCase().includes(wanted)) && (!kind || row.type === kind))
+          .sort((one, other) => byGravity(one.verdict, other.verdict));
         if (rows.length) return html`<${Panel}><${Table} columns=${COLUMNS} rows=${rows} label="Groups" keyOf=${(row) => row.id} /><//>`;
         if (!groups.length && !may.seeAllGroups) return html`<${Empty} title="No groups that you may see">It takes the permission describe or read on a group.<//>`;
         return html`<${Empty} title=${groups.length ? "No such group" : "No groups yet"}>
@@ -93,13 +82,47 @@ export function Groups() {
     <//>`;
 }
 
-function Lag({ id }) {
+const CHANGES = {
+  joined: { label: "joined", sign: "▲", colour: "--good" },
+  left: { label: "left", sign: "▼", colour: "--muted" },
+  "timed-out": { label: "crashed or timed out", sign: "✕", colour: "--bad" },
+  "stopped-polling": { label: "stopped polling", sign: "■", colour: "--warn" },
+};
+
+/** Returns a function that names the members that read a partition. */
+function ownersIn(group) {
+  const owners = new Map();
+  for (const member of group.members) {
+    const keys = member.assigned.flatMap(({ topic, partitions }) => partitions.map((partition) => `${topic}:${partition}`));
+    for (const key of keys) owners.set(key, [...(owners.get(key) ?? []), `${member.client_id}@${member.host.replace(/^\//, "")}`]);
+  }
+  return (row) => {
+    const names = owners.get(`${row.topic}:${row.partition}`) ?? ["–"];
+    return names.length > 1 ? plural(names.length, "member") : names[0];
+  };
+}
+
+/** Links to the next record. It comes after the committed offset if records are deleted, or markers follow. */
+function NextRecord({ row, isShared }) {
+  if (!row.lag || row.next_offset === null) return count(row.committed_offset);
+  const offset = (isShared ? row.committed_offset : null) ?? row.next_offset - row.lag;
+  return html`<a href=${recordAt(row.topic, row.partition, offset)} title=${`Committed offset: ${count(row.committed_offset)}`}>${count(offset)}</a>`;
+}
+
+function Lag({ group }) {
+  const { id } = group;
+  const isShared = group.type === "share";
+  const ownerOf = ownersIn(group);
+  const changes = useLive(path`/v1/groups/${id}/member-changes`, 10);
+  const events = (changes.data ?? []).map((change) => ({ at: change.at, ...(CHANGES[change.kind] ?? CHANGES.left) }));
   const history = useLive(path`/v1/groups/${id}/lag/history`, 10);
   const lag = useLive(path`/v1/groups/${id}/lag`, 10);
   const columns = [
     { title: "Topic", by: (row) => row.topic, kind: "lead", of: (row) => html`<a href=${path`#/topics/${row.topic}`}><${Name}>${row.topic}<//></a>` },
     { title: "Partition", by: (row) => row.partition, kind: "number", of: (row) => row.partition },
-    { title: "Read up to", by: (row) => row.committed_offset, kind: "number wide", of: (row) => count(row.committed_offset) },
+    { title: "Owner", by: ownerOf, kind: "wide", of: (row) => html`<${Name}>${ownerOf(row)}<//>` },
+    ...(isShared ? [] : [{ title: "Last commit", by: (row) => row.committed_at, kind: "number wide", of: (row) => ago(row.committed_at) }]),
+    { title: "Next record", by: (row) => row.committed_offset, kind: "number", of: (row) => html`<${NextRecord} row=${row} isShared=${isShared} />` },
     { title: "Log end", by: (row) => row.next_offset, kind: "number wide", of: (row) => count(row.next_offset) },
     { title: "Lag", by: (row) => row.lag, kind: "number", of: (row) => count(row.lag) },
     { title: "Behind by", by: (row) => row.lag_seconds, kind: "number wide", of: (row) => duration(row.lag_seconds) },
@@ -110,7 +133,7 @@ function Lag({ id }) {
         ${(points) => {
           if (points.length < 2) return html`<${Empty} title="Not enough measurements yet">The first line appears after some ten seconds, once the group has committed offsets.<//>`;
           const series = [{ label: "Lag", colour: "--accent", values: points.map((each) => each.records), fill: true }];
-          return html`<${Chart} label="Lag" times=${points.map((each) => each.time)} series=${series} format=${(value) => count(value === null ? null : Math.round(value))} />`;
+          return html`<${Chart} label="Lag" times=${points.map((each) => each.time)} series=${series} events=${events} format=${(value) => count(value === null ? null : Math.round(value))} />`;
         }}
       <//>
     <//>
@@ -301,7 +324,7 @@ export function Group({ at: [, id, tab = "lag"] }) {
         <${Verdicts} id=${id} />
         ${group.type === "share" && html`<${DeadLetters} id=${id} />`}
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the group" />
-        ${tab === "lag" && html`<${Lag} key=${moves} id=${id} />`}
+        ${tab === "lag" && html`<${Lag} key=${moves} group=${group} />`}
         ${tab === "members" && html`<${Members} group=${group} />`}
         ${tab === "rebalances" && html`<${Rebalances} id=${id} />`}
         ${tab === "waiting" && html`<${Waiting} id=${id} members=${group.members} />`}

@@ -1,0 +1,124 @@
+// Shows the verdicts on a group, and offers their cures, each with its plan.
+
+import { ask, at as path } from "../api.mjs";
+import { Dialog, FormDialog } from "../dialogs.mjs";
+import { html, useEffect, useState } from "../html.mjs";
+import { useLive } from "../live.mjs";
+import { Badge, Name, Panel, Sentence } from "../parts.mjs";
+import { useRights } from "../rights.mjs";
+import { Table } from "../table.mjs";
+import { ago, count, plural, time, visible } from "../text.mjs";
+import { NextStep, TONES } from "./findings.mjs";
+
+const LEVELS = ["critical", "warning", "unknown", "advice", "ok"];
+const CURES = {
+  keep: "Keep its unread records",
+  resume: "Resume at the oldest record",
+  rewind: "Read the skipped records",
+  rejoin: "Make the member join anew",
+};
+const DEPARTURES = { left: "left in order", "timed-out": "vanished without leaving", "stopped-polling": "stopped polling" };
+
+export const rankOf = (verdict) => (verdict ? LEVELS.indexOf(verdict.level) : LEVELS.length);
+
+/** Orders as `Verdict.gravity` does. A missing verdict comes last. */
+export const byGravity = (one, other) => rankOf(one) - rankOf(other) || delayOf(other) - delayOf(one);
+const delayOf = (verdict) => (verdict && verdict.level !== "ok" ? verdict.behind_seconds : 0);
+
+export const Kind = ({ verdict, kind = verdict.kind }) =>
+  html`<${Badge} tone=${["idle", "unknown"].includes(kind) && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${kind.replaceAll("-", " ")}<//>`;
+
+export const recordAt = (topic, partition, offset) => `${path`#/topics/${topic}`}?${new URLSearchParams({ partition, offset })}`;
+
+const PLAN_COLUMNS = [
+  { title: "Partition", of: (row) => row.partition },
+  { title: "Offset now", kind: "number", of: (row) => count(row.committed) },
+  { title: "Afterwards", kind: "number", of: (row) => count(row.target) },
+];
+
+/** Tells whether the group has passed the cure's offsets. A partition without unread records cannot show that. */
+function Progress({ id, partitions }) {
+  const lag = useLive(path`/v1/groups/${id}/lag`, 2);
+  const standing = partitions.filter(({ topic, partition, target }) => {
+    const row = lag.data?.find((each) => each.topic === topic && each.partition === partition);
+    return !row || (row.lag !== 0 && (row.committed_offset ?? -1) <= (target ?? -1));
+  });
+  if (lag.error) return html`<p class="error">The group's progress is unknown: ${visible(lag.error.message)}</p>`;
+  return html`<p role="status">
+    ${standing.length ? `The group has not moved yet in ${plural(standing.length, "partition")}. Start its consumers if they are stopped.` : "The group moves again."}
+  </p>`;
+}
+
+function CureDialog({ id, cure, close }) {
+  const [{ plan, error }, setPlanned] = useState({});
+  const [done, setDone] = useState(null);
+  const send = (body, signal) => ask("POST", path`/v1/groups/${id}/cures`, body, signal);
+  useEffect(() => {
+    const control = new AbortController();
+    send({ ...cure, plan: true }, control.signal).then(
+      (answer) => setPlanned({ plan: answer }),
+      (problem) => control.signal.aborted || setPlanned({ error: problem }),
+    );
+    return () => control.abort();
+  }, []);
+  const effectsOf = ({ effects }) => html`<ul class="effects">${effects.map((effect) => html`<li><${Sentence} text=${effect} /></li>`)}</ul>`;
+  if (done) {
+    const watched = done.partitions.filter((row) => cure.kind !== "rejoin" || (row.topic === cure.topic && row.partition === cure.partition));
+    return html`<${Dialog} title=${CURES[cure.kind]} close=${close}>
+      <p><b>Done:</b> ${visible(done.action)}</p>
+      ${effectsOf(done)}
+      ${watched.length > 0 && html`<${Progress} id=${id} partitions=${watched} />`}
+      <footer><button onClick=${close}>Close</button></footer>
+    <//>`;
+  }
+  const act = async () => setDone(await send(cure));
+  return html`<${FormDialog} title=${CURES[cure.kind]} verb="Carry out the plan" act=${act} close=${close} ready=${Boolean(plan) && !plan.obstacle} stays>
+    ${plan
+      ? html`<p><b>Plan:</b> ${visible(plan.action)}</p>
+          ${effectsOf(plan)}
+          ${plan.partitions.some((row) => row.target !== row.committed) && html`<${Table} columns=${PLAN_COLUMNS} rows=${plan.partitions} label="Planned offsets" cards />`}
+          ${plan.obstacle && html`<p class="error">${visible(plan.obstacle)}</p>`}`
+      : html`<p role="status" class=${error ? "error" : ""}>${error ? visible(error.message) : "Making the plan…"}</p>`}
+  <//>`;
+}
+
+function Cures({ verdict, choose }) {
+  const may = useRights({ group: verdict.group, topic: verdict.topic });
+  const rightFor = (cure) => (cure.kind === "keep" ? may("topic", "alter-configs") : may("group", "read"));
+  return html`<div class="actions">
+    ${verdict.cures.filter((cure) => cure.kind in CURES).map((cure) => html`<button ...${rightFor(cure)} onClick=${() => choose(cure)}>${CURES[cure.kind]}…</button>`)}
+  </div>`;
+}
+
+const Departure = ({ change }) => html`<p class="muted">
+  The last member${change.client && `, ${visible(change.client)} on ${visible(change.host)},`}
+  ${` ${DEPARTURES[change.kind] ?? "was found missing"} at ${time(change.at)}, ${ago(change.at)}.`}
+</p>`;
+
+function Verdict({ verdict, choose }) {
+  const causes = verdict.causes ?? []; // older nodes send none
+  const kinds = new Set([verdict.kind, ...causes.map((cause) => cause.kind)]);
+  return html`<li class="finding verdict ${TONES[verdict.level]}">
+    <header>
+      <strong><${Name}>${verdict.topic}<//></strong>
+      ${[...kinds].map((kind) => html`<${Kind} verdict=${verdict} kind=${kind} />`)}
+    </header>
+    <p><${Sentence} text=${verdict.message} /></p>
+    ${verdict.last_departure && html`<${Departure} change=${verdict.last_departure} />`}
+    ${verdict.remedy && html`<${NextStep} step=${verdict.remedy} command=${verdict.command} />`}
+    ${verdict.cures?.length > 0 && html`<${Cures} verdict=${verdict} choose=${choose} />`}
+  </li>`;
+}
+
+/** Shows the verdict on each topic of a group, the gravest first. */
+export function Verdicts({ id }) {
+  const live = useLive(path`/v1/verdicts?group=${id}`, 10);
+  const [cure, setCure] = useState(null);
+  if (!live.data && !live.error) return null;
+  return html`${live.data?.length
+      ? html`<${Panel} title="Verdict">
+          <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
+        <//>`
+      : html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic yet.")}</p>`}
+    ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
+}

@@ -1,0 +1,61 @@
+"""The worst group comes first, and its screen leads to its next record and its cures."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+from unittest.mock import AsyncMock
+
+import pytest
+
+from sprawl.admin.tui.listing import Tone
+from sprawl.admin.tui.views import groups
+from sprawl.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
+from sprawl.contract.diagnosis import Level
+from sprawl.contract.groups import LagRow
+from sprawl.contract.verdicts import MemberChange, MemberChangeKind, VerdictKind
+from sprawl.operations.group_lags import Read, lags_of
+from sprawl.operations.groups import GroupMembers, GroupPosition, GroupProgress
+from tests.alerts.staged import verdict_of
+
+
+async def test_the_worst_group_comes_first():
+    reads = [Read(name, "Stable", "classic", 1, "consumer", {("orders", 0): 2}, members=3) for name in "abcd"]
+    access = AsyncMock()
+    access.group_lags.return_value = lags_of(reads, {"orders": [0]}, {}, {("orders", 0): 9}, {})
+    access.survey.groups.get.return_value = reads
+    access.survey.verdicts.get.return_value = [
+        *(verdict_of(VerdictKind.WELL, group=name, level=Level.OK) for name in "bd"),
+        verdict_of(VerdictKind.TOO_SLOW, group="c", behind_seconds=1000),
+        verdict_of(VerdictKind.PAUSED, group="d", behind_seconds=2000),
+    ]
+    rows = (await groups.GroupsView().look(access)).rows
+    assert [row.key for row in rows] == list("dcba")
+    assert (rows[0].cells[:5], rows[0].tone) == (("d", "paused", 3, 7, "orders"), Tone.BAD)
+
+
+async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkeypatch):
+    cure = Cure("resume", "orders")
+    crash = MemberChange(MemberChangeKind.TIMED_OUT, 0, "app", "10.0.0.1")
+    verdicts = [verdict_of(VerdictKind.LOST, cures=(cure,), last_departure=crash)]
+    nobody = GroupMembers("classic", "consumer", "Empty", "", ())
+    progress = GroupProgress(nobody, 1, {("orders", 0): GroupPosition(2, 10, 3)}, verdicts)
+    monkeypatch.setattr(groups, "group_progress", AsyncMock(return_value=progress))
+    access = AsyncMock(session=SimpleNamespace(now_ms=lambda: 120_000))
+    access.get.side_effect = lambda path, **_: [LagRow("orders", 0, 2, 10, 3, 9.0, 0)] if path.endswith("lag") else []
+    view = groups.GroupOffsetsView("billing")
+    content = await view.look(access)
+    (row,) = content.rows
+    assert "2 min ago" in row.cells
+    assert content.notes[2].text.startswith("app@10.0.0.1 vanished")
+    assert "--from 7" in view.open(row).command
+
+    resume = view.changes()[0]
+    access.post.return_value = CurePlan("move", [], [], obstacle="stop its consumers")
+    with pytest.raises(ValueError, match="stop its consumers"):
+        await resume.plan(access, row, "")
+    access.post.return_value = CurePlan("move", ["skipped: 5"], [CuredPartition("orders", 0, 2, 7)])
+    plan = await resume.plan(access, row, "")
+    assert plan.lines == ["move", "skipped: 5", "orders-0: 2 -> 7"]
+    assert access.post.call_args.args[1] == CureOptions("resume", "orders", plan=True)
+    await plan.do(access)
+    assert access.post.call_args.args == ("/v1/groups/billing/cures", cure)
