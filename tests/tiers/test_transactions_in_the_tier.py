@@ -196,6 +196,7 @@ def test_tombstones_leave_the_tier_after_their_time() -> None:
             await asyncio.sleep(2)
         assert tombstones[0] == [1]
         assert tombstones[-1] == []
+        assert [(span.last_offset, span.is_removed) for span in tier.log.index.tombstones()] == [(1, True)]
 
     tell(story, cleanup_policy="compact", min_cleanable_dirty_ratio="0", delete_retention_ms="1000")
 
