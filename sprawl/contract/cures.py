@@ -36,6 +36,11 @@ class Cure(Struct, frozen=True, omit_defaults=True):
     partition: Annotated[int | None, "For `rejoin`: the partition that stands still."] = None
     skipped: Annotated[tuple[SkippedOffsets, ...], "For `rewind`."] = ()
 
+    @property
+    def has_its_fields(self) -> bool:
+        wanted = self.kind == CureKind.REJOIN, self.kind == CureKind.REWIND
+        return wanted == (self.partition is not None, bool(self.skipped))
+
     def command(self, group: str) -> str:
         """Returns the command that shows the plan."""
         words = ["sprawl-admin", "group", "cure", group, self.kind, "--topic", self.topic]

@@ -34,15 +34,14 @@ async def cure_group(
     cluster: ClusterQueries, group: str, cure: Cure, rebalance: Rebalancing, *, execute: bool
 ) -> CurePlan:
     """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
-    kind = CureKind(cure.kind)
-    if (kind is CureKind.REJOIN) is (cure.partition is None) or (kind is CureKind.REWIND) is not bool(cure.skipped):
+    if not cure.has_its_fields:
         raise ClusterRefusedError("give `partition` with rejoin, `skipped` with rewind, and neither otherwise", USAGE)
     members = await existing_group(cluster, group)
     if members.type == SHARE:
         raise _no_effect(f"{group} is a share group, which has neither committed offsets nor owners of partitions")
     commits = {part: offset for part, offset in (await _commits(cluster, group)).items() if part[0] == cure.topic}
     planner = _CurePlanner(cluster, group, cure, members, commits)
-    match kind:
+    match CureKind(cure.kind):
         case CureKind.KEEP:
             plan, change = await planner.keep()
         case CureKind.RESUME:

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import count
+from pathlib import Path
 from time import monotonic
 
 import pytest
@@ -40,10 +41,10 @@ class Shop:
             producer.produce(self.topic, b"%d" % (number // 2), partition=number % 2)
         assert producer.flush(60) == 0
 
-    def run(self, command: str, code: int = 0, given: str = "") -> Result:
+    def run(self, command: str, code: int = 0) -> Result:
         words = shlex.split(command.replace("billing", self.group).replace("orders", self.topic))
         environment = {"SPRAWL_BOOTSTRAP": self.cluster.bootstrap_servers, "SPRAWL_HTTP": self.cluster.http_url}
-        result = CliRunner().invoke(cli.app, words[words[0] == "sprawl-admin" :], given, environment, False)
+        result = CliRunner().invoke(cli.app, words[words[0] == "sprawl-admin" :], None, environment, False)
         assert result.exit_code == code, result.output
         return result
 
@@ -76,7 +77,7 @@ def read_to_end(consumer: Consumer) -> list[int]:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    with Cluster(1, in_memory=True, console=True) as running:
+    with Cluster(1, {"sprawl.durability": "fsync"}, in_memory=True, console=True) as running:
         yield running
 
 
@@ -185,7 +186,7 @@ def test_a_cure_with_wrong_options_or_for_a_share_group_is_refused(shop: Shop) -
         shop.run(f"group cure billing {words} --topic orders", USAGE)
 
 
-def test_wording_of_plans_names_each_group_with_its_unread_records(shop: Shop) -> None:
+def test_wording_of_plans_names_each_group_with_its_unread_records(shop: Shop, tmp_path: Path) -> None:
     shop.commit(5, 90)
     shop.commit(END, END, group="finished")
     shop.run("share seek mails --topic orders --to-offset 98 --yes")
@@ -207,5 +208,6 @@ def test_wording_of_plans_names_each_group_with_its_unread_records(shop: Shop) -
         assert [(line[2], int(line[6])) for line in warnings] == [*zip((shop.group, "mails"), unread, strict=False)], (
             command
         )
-    plan = shop.run("apply -", given=f"topics: {{{shop.topic}: {{settings: {{retention.ms: 1}}}}}}")
+    (tmp_path / "shop.yaml").write_text(f"topics: {{{shop.topic}: {{settings: {{retention.ms: 1}}}}}}")
+    plan = shop.run(f"apply {tmp_path}")
     assert f"105 records of {shop.topic} that are older" in json.loads(plan.stdout)[0]["note"]

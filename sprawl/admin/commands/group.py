@@ -291,6 +291,8 @@ def group_cure(
     Example: `sprawl-admin group cure billing resume --topic orders --yes`
     """
     body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes)
+    if not body.has_its_fields:
+        fail("Give --partition with rejoin, --skipped with rewind, and neither otherwise.", USAGE)
     plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, answer=CurePlan)
     if for_people(output):
         say("\n  ".join(map(visible, [plan.action, *plan.effects])))

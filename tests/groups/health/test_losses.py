@@ -79,7 +79,7 @@ async def stopped(directory: Path, monkeypatch: pytest.MonkeyPatch, policy: str)
         for name in ("wall_ms", "agreed_ms"):
             monkeypatch.setattr(clock, name, lambda self: wall_ms(self) + group.hours * HOUR * 1000)
         settings = {"cleanup.policy": policy, "retention.ms": "-1", "min.cleanable.dirty.ratio": "0"}
-        await api.ask("POST", "/v1/topics", {"name": "orders", "settings": settings})
+        await api.ask("POST", "/v1/topics", {"name": "orders", "configs": settings})
         await api.ask("PATCH", "/v1/groups/billing/configs", {"sprawl.max.delay.ms": str(30 * DAY * 1000)})
         await group.write(*range(10))
         await api.world.coordinated("billing")
