@@ -8,16 +8,17 @@ from typing import TYPE_CHECKING
 import typer
 
 from sprawl.admin.output import visible
-from sprawl.admin.session import run
-from sprawl.admin.target import Target
 from sprawl.contract.cures import UnreadWarning
+from sprawl.operations.cluster_queries import ClusterQueries
 
 if TYPE_CHECKING:
     from sprawl.operations.unread import TopicReaders
 
 
-def warn_of_unread(where: Target, question: Callable[[TopicReaders], Awaitable[list[UnreadWarning]]]) -> None:
+async def warn_of_unread(
+    cluster: ClusterQueries, question: Callable[[TopicReaders], Awaitable[list[UnreadWarning]]]
+) -> None:
     from sprawl.operations.unread import TopicReaders  # other commands of topics start without the code of groups
 
-    for warning in run(where, lambda session: question(TopicReaders(session))):
+    for warning in await question(TopicReaders(cluster)):
         typer.echo(f"warning: {visible(warning.message)}", err=True)

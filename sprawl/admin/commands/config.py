@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -75,7 +76,7 @@ def config_alter(
     if not changes:
         fail("Nothing to change: add --set KEY=VALUE or --unset KEY.", USAGE)
     if kind is ResourceKind.TOPIC:
-        warn_of_unread(where, lambda readers: readers.before_settings(name, changes))
+        run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
     run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run))
     typer.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)

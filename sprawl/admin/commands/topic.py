@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
@@ -142,7 +143,7 @@ def topic_delete(
     Example: `sprawl-admin topic delete orders --yes`
     """
     notes = ["a purge is final"] if purge else run(where, lambda session: undo_notes(session, names))
-    warn_of_unread(where, lambda readers: readers.before_deletion(*names))
+    run(where, partial(warn_of_unread, question=lambda readers: readers.before_deletion(*names)))
     if not yes:
         plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
         show_rows(run(where, lambda session: plan(session, names)), output)
@@ -202,7 +203,7 @@ def topic_alter(
         fail("Choose one of --partitions and --replicas.", USAGE)
 
     if partitions is not None:
-        warn_of_unread(where, lambda readers: readers.before_more_partitions(name))
+        run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
         run(where, lambda session: add_partitions(session, name, partitions, only_check=dry_run))
         typer.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
         return
@@ -232,7 +233,12 @@ def topic_trim(
 
     Example: `sprawl-admin topic trim orders --partition 0 --before 5000 --yes`
     """
-    warn_of_unread(where, lambda readers: readers.before_deletion(name, partition=partition, before=before))
+    run(
+        where,
+        partial(
+            warn_of_unread, question=lambda readers: readers.before_deletion(name, partition=partition, before=before)
+        ),
+    )
     rows = run(where, lambda session: trim(session, name, partition, before, execute=yes))
     show_rows(rows, output)
     typer.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
