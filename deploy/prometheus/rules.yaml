@@ -101,6 +101,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the certificate of a client of {{ $labels.instance }} expires soon: sprawl-admin alert list names the client"
+      - alert: SprawlTrafficDropped
+        expr: >-
+          sprawl_topic_traffic_dropped{level="warning"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "topic {{ $labels.topic }} gets far fewer records than usual: check its producers"
       - alert: SprawlDiskFull
         expr: >-
           sprawl_disk_full > 0
@@ -138,14 +145,14 @@ groups:
           summary: "syncs on the disk of {{ $labels.instance }} are slow, and producers wait for them: check the disk and its load"
       - alert: SprawlLagGrowing
         expr: >-
-          sprawl_consumergroup_warning{verdict=~"hot-key|hot-partition|slow-member|too-few-consumers|too-slow"} > 0
+          sprawl_consumergroup_warning{verdict=~"hot-key|hot-partition|slow-member|too-few-consumers|too-slow|throttled|broker-overloaded|catching-up|unknown"} > 0
         for: 0s
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.consumergroup }} falls behind in {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
       - alert: SprawlConsumerStuck
         expr: >-
-          sprawl_consumergroup_warning{verdict=~"open-transaction|slow-poll|crash-loop|stalled-partition"} > 0
+          sprawl_consumergroup_warning{verdict=~"open-transaction|slow-poll|crash-loop|stalled-partition|stopped|paused|retrying|denied|fenced|session-expired|commits-refused"} > 0
         for: 0s
         labels: {severity: warning}
         annotations:
@@ -159,7 +166,7 @@ groups:
           summary: "group {{ $labels.consumergroup }} will soon lose records of {{ $labels.topic }} ({{ $labels.verdict }}): sprawl-admin group describe shows the next step"
       - alert: SprawlUnreadRecordsLost
         expr: >-
-          sprawl_consumergroup_warning{verdict=~"lost|skipped"} > 0
+          sprawl_consumergroup_warning{verdict=~"lost|skipped|records-dropped"} > 0
         for: 0s
         labels: {severity: warning}
         annotations:
