@@ -21,7 +21,7 @@ from msgspec import to_builtins
 from compat_tests import brokers
 from sprawl.contract.cures import Cure, CuredPartition, CurePlan
 from sprawl.contract.events import ClusterEvent
-from sprawl.contract.verdicts import MemberChange, MemberChangeKind, VerdictKind
+from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
 from sprawl.operations.disks import Disk
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.facts import Facts
@@ -460,7 +460,7 @@ def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> Non
 def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> None:
     cluster = PretendedCluster()
     name = cluster.ask("/v1/groups")[4]["id"]
-    crash = MemberChange(MemberChangeKind.TIMED_OUT, cluster.now - 600_000, "billing-7", "10.0.3.17")
+    crash = GroupMemberChange(MemberChangeKind.TIMED_OUT, cluster.now - 600_000, "billing-7", "10.0.3.17")
     cure = Cure("resume", "orders.placed")
     worst = verdict_of(VerdictKind.STALLED_PARTITION, group=name, cures=(cure,), last_departure=crash)
     verdicts = [*cluster.ask("/v1/verdicts"), to_builtins(worst)]

@@ -33,7 +33,7 @@ from sprawl.contract.groups import (
     SeekOptions,
     SoughtOffset,
 )
-from sprawl.contract.verdicts import MemberChange, Verdict
+from sprawl.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.operations.cures import cure_group
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
@@ -104,7 +104,7 @@ class GroupRoutes(HttpRoutes):
             return []
 
     @route("GET", "/v1/groups/{group}/member-changes", problems=(404,))
-    async def list_member_changes(self, call: ApiCall, group: str) -> list[MemberChange]:
+    async def list_member_changes(self, call: ApiCall, group: str) -> list[GroupMemberChange]:
         """The latest joins, departures and crashes of members, since the coordinator took over."""
         await self._cluster.of(call.caller).coordinator(group)  # refuses before the first group
         return await self._cluster.ask_coordinator(MEMBER_CHANGES, OneGroup(group), call.caller)

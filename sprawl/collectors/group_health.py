@@ -12,7 +12,7 @@ from sprawl.collectors.group_losses import GroupLosses
 from sprawl.config.groups import MAX_DELAY
 from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName
 from sprawl.contract.diagnosis import Level
-from sprawl.contract.verdicts import MemberChange, Verdict
+from sprawl.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.events.event_log import EventLog
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
@@ -125,7 +125,7 @@ class GroupHealth:
         await self._losses.report_vanished(facts)
         await self._store_histories()
 
-    def member_changes(self, group: str) -> list[MemberChange]:
+    def member_changes(self, group: str) -> list[GroupMemberChange]:
         judge = self._judges.get(group)
         return [] if judge is None else judge.stays.changes(self._clock.monotonic(), self._clock.agreed_ms())
 

@@ -56,6 +56,8 @@ log = logging.getLogger("sprawl.monitoring.watch")  # the released name
 LOOK_SECONDS: Final = 10.0
 _MANY_LAGS: Final = 5000
 """Partitions of all groups. A look at so many takes about a quarter of a second."""
+_LAGS_PER_GROUP: Final = 2
+"""The verdict on a group takes as long as so many further partitions."""
 
 
 class Watch:
@@ -242,7 +244,8 @@ class Watch:
 
     async def _measure_groups(self) -> None:
         """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
-        self._rests = len(self.lag.lags) > _MANY_LAGS and not self._rests
+        is_large = len(self.lag.lags) + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
+        self._rests = is_large and not self._rests
         if self._rests:
             return
         lags = await self.lag.measure()

@@ -11,7 +11,7 @@ from msgspec import UNSET, Struct, field
 from sprawl.contract.calls import NodeCall, NoQuery
 from sprawl.contract.fields import INT64, Omittable, OnlyPlan, Spec
 from sprawl.contract.partitions import NamedPartition
-from sprawl.contract.verdicts import MemberChange, Verdict
+from sprawl.contract.verdicts import GroupMemberChange, Verdict
 
 
 class OneGroup(Struct):
@@ -215,7 +215,7 @@ class CommitTime(Struct, array_like=True):
 
 
 COMMIT_TIMES: Final = NodeCall[OneGroup, list[CommitTime]]("commit-times")
-MEMBER_CHANGES: Final = NodeCall[OneGroup, list[MemberChange]]("member-changes")
+MEMBER_CHANGES: Final = NodeCall[OneGroup, list[GroupMemberChange]]("member-changes")
 REBALANCES: Final = NodeCall[OneGroup, list[Rebalance]]("rebalances")
 REBALANCE_NOW: Final = NodeCall[RebalanceQuery, None]("rebalance")
 BEFORE_SEEK: Final = NodeCall[OneGroup, list[tuple[UUID, int, int]]]("before-seek")

@@ -89,7 +89,7 @@ class MemberChangeKind(StrEnum):
         return cls.UNKNOWN
 
 
-class MemberChange(Struct, frozen=True):
+class GroupMemberChange(Struct, frozen=True):
     """A join or a departure of a member."""
 
     kind: MemberChangeKind
@@ -118,7 +118,7 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     delay_seconds: Annotated[float, "`behind_seconds` without the time before the group began or was moved back."] = 0.0
     limit_seconds: Annotated[float | None, "A longer delay is a warning; null: no delay is."] = None
     by_fetches: Annotated[bool, "True if the group is judged by its fetch positions, not by its commits."] = False
-    last_departure: Annotated[MemberChange | None, "Set while no consumer reads the topic."] = None
+    last_departure: Annotated[GroupMemberChange | None, "Set while no consumer reads the topic."] = None
     members: Annotated[int | None, "Members of the group; null: the coordinator is of an earlier release."] = None
     consumers_wanted: Annotated[int | None, "Members that the group needs for all its topics; null: unknown."] = None
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from sprawl.contract.client_facts import ClientName
-from sprawl.contract.verdicts import MemberChange
+from sprawl.contract.verdicts import GroupMemberChange
 
 
 class DelayPeak(Struct, frozen=True, array_like=True, order=True):
@@ -28,7 +28,7 @@ class TopicHistory(Struct, frozen=True, omit_defaults=True):
     """Times that consumers have begun to read. They are counted only until the group `is_established`."""
     is_established: bool = False
     """True for a service or a recurring job, whose consumers are expected back."""
-    departure: MemberChange | None = None
+    departure: GroupMemberChange | None = None
     """The end of the latest run; None during a run."""
     has_moved: bool = False
     """True if the group has gone on with other topics."""

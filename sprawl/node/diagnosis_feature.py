@@ -9,7 +9,7 @@ from sprawl.contract.calls import NoQuery
 from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import MEMBER_CHANGES, OneGroup
 from sprawl.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
-from sprawl.contract.verdicts import VERDICTS, MemberChange, Verdict, VerdictKind, VerdictQuery
+from sprawl.contract.verdicts import VERDICTS, GroupMemberChange, Verdict, VerdictKind, VerdictQuery
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.reporting.alerts import AlertState
@@ -26,7 +26,7 @@ class DiagnosisFeature(NodeFeature):
         self.alerts: Sequence[AlertState] = ()
         self.verdicts: Sequence[Verdict] = ()
         self.traffic_drops: Sequence[TrafficDrop] = ()
-        self.member_changes: Callable[[str], list[MemberChange]] = lambda _: []
+        self.member_changes: Callable[[str], list[GroupMemberChange]] = lambda _: []
         metadata.calls.serve(TRAFFIC_DROPS, self._visible_drops)
         metadata.calls.serve(MEMBER_CHANGES, self._member_changes)
         metadata.calls.serve(ALERTS, self._firing)
@@ -39,7 +39,7 @@ class DiagnosisFeature(NodeFeature):
             if self._authorizer.authorize(requester, Operation.DESCRIBE, topic(drop.topic), quiet=True)
         ]
 
-    async def _member_changes(self, requester: Requester, query: OneGroup) -> list[MemberChange]:
+    async def _member_changes(self, requester: Requester, query: OneGroup) -> list[GroupMemberChange]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))
         return self.member_changes(query.group)
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from sprawl.contract.client_facts import ClientName
 from sprawl.contract.fields import with_fields
-from sprawl.contract.verdicts import MarkerRange, MemberChange, MemberChangeKind, Verdict
+from sprawl.contract.verdicts import GroupMemberChange, MarkerRange, MemberChangeKind, Verdict
 from sprawl.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
 from sprawl.groups.health.demand import ConsumerDemand
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag, UnreadLoss
@@ -178,10 +178,10 @@ class GroupJudge:
         if facts.members:
             symptom.note_other_topics(self._newest_topic_ms(facts.subscribed))
 
-    def _departure(self, memory: _TopicMemory, facts: GroupFacts) -> MemberChange:
+    def _departure(self, memory: _TopicMemory, facts: GroupFacts) -> GroupMemberChange:
         stay = self.stays.latest
         if stay is None or (facts.members and stay.ended < self._looked_at - SETTLING_SECONDS):
-            return MemberChange(MemberChangeKind.UNKNOWN, facts.wall_ms)
+            return GroupMemberChange(MemberChangeKind.UNKNOWN, facts.wall_ms)
         if stay.has_left and 0 < 0.9 * stay.member.poll_seconds <= stay.ended - stay.began:
             stay.blames_poll |= _has_hung(memory, stay.member.poll_seconds, facts.now)
         return stay.departure(facts.now, facts.wall_ms)

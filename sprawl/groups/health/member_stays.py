@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from sprawl.contract.verdicts import MemberChange, MemberChangeKind
+from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind
 from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft
 
 _MOST_STAYS: Final = 100
@@ -56,13 +56,15 @@ class MemberStay:
         """A process that crashes is often started again before its session ends."""
         return self.began >= (earlier.ended if earlier.has_left else earlier.began + _APART_SECONDS)
 
-    def departure(self, now: float, wall_ms: int) -> MemberChange:
+    def departure(self, now: float, wall_ms: int) -> GroupMemberChange:
         kind = MemberChangeKind.LEFT if self.has_left else MemberChangeKind.TIMED_OUT
         return self.change(MemberChangeKind.STOPPED_POLLING if self.is_surely_slow else kind, now, wall_ms)
 
-    def change(self, kind: MemberChangeKind, now: float, wall_ms: int) -> MemberChange:
+    def change(self, kind: MemberChangeKind, now: float, wall_ms: int) -> GroupMemberChange:
         seconds_ago = now - (self.began if kind is MemberChangeKind.JOINED else self.ended)
-        return MemberChange(kind, wall_ms - int(seconds_ago * 1000), self.member.client, self.member.host.lstrip("/"))
+        return GroupMemberChange(
+            kind, wall_ms - int(seconds_ago * 1000), self.member.client, self.member.host.lstrip("/")
+        )
 
 
 class MemberStays:
@@ -98,7 +100,7 @@ class MemberStays:
         """Returns the stay that has ended last."""
         return self._past[-1] if self._past else None
 
-    def changes(self, now: float, wall_ms: int) -> list[MemberChange]:
+    def changes(self, now: float, wall_ms: int) -> list[GroupMemberChange]:
         """Returns the joins and departures that this coordinator has seen, the latest last."""
         stays = (*self._past, *self._present.values())
         joins = [stay.change(MemberChangeKind.JOINED, now, wall_ms) for stay in stays if stay.began > -inf]

@@ -13,7 +13,7 @@ from __future__ import annotations
 from typing import Final
 
 from sprawl.contract.fields import with_fields
-from sprawl.contract.verdicts import MemberChange, MemberChangeKind
+from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind
 from sprawl.groups.health.facts import GroupFacts
 from sprawl.groups.history import DelayPeak, TopicHistory
 
@@ -62,7 +62,7 @@ class TopicSymptom:
     def is_running(self) -> bool:
         return self.history.runs > 0 and self.history.departure is None
 
-    def note_departure(self, departure: MemberChange) -> None:
+    def note_departure(self, departure: GroupMemberChange) -> None:
         self.history = with_fields(self.history, departure=departure)
 
     def note_other_topics(self, began_ms: int) -> None:
@@ -77,7 +77,7 @@ class TopicSymptom:
         """Notes the newest topic of a group without members, which has moved if that began when this one stopped."""
         stopped_ms = self.history.waits_since_ms or facts.wall_ms
         if self._is_successor(began_ms, stopped_ms):
-            self.note_departure(MemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
+            self.note_departure(GroupMemberChange(MemberChangeKind.UNKNOWN, stopped_ms))
             self.note_other_topics(began_ms)
 
     def _is_successor(self, began_ms: int, stopped_ms: int) -> bool:

@@ -12,7 +12,7 @@ from sprawl.admin.tui.views import groups
 from sprawl.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.groups import LagRow
-from sprawl.contract.verdicts import MemberChange, MemberChangeKind, VerdictKind
+from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
 from sprawl.operations.group_lags import Read, lags_of
 from sprawl.operations.groups import GroupMembers, GroupPosition, GroupProgress
 from tests.alerts.staged import verdict_of
@@ -35,7 +35,7 @@ async def test_the_worst_group_comes_first():
 
 async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkeypatch):
     cure = Cure("resume", "orders")
-    crash = MemberChange(MemberChangeKind.TIMED_OUT, 0, "app", "10.0.0.1")
+    crash = GroupMemberChange(MemberChangeKind.TIMED_OUT, 0, "app", "10.0.0.1")
     verdicts = [verdict_of(VerdictKind.LOST, cures=(cure,), last_departure=crash)]
     nobody = GroupMembers("classic", "consumer", "Empty", "", ())
     progress = GroupProgress(nobody, 1, {("orders", 0): GroupPosition(2, 10, 3)}, verdicts)

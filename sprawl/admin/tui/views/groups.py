@@ -24,7 +24,7 @@ from sprawl.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.contract.deliveries import DeliveryCount, PartitionDeliveries
 from sprawl.contract.diagnosis import Level, some_names
 from sprawl.contract.groups import LagRow, Rebalance, RebalanceOutcome
-from sprawl.contract.verdicts import MemberChange, MemberChangeKind, Verdict
+from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict
 from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary, Read
@@ -255,7 +255,7 @@ class GroupOffsetsView(View):
         return await seek_plan(access, self._group, answer, share=bool(self._share), only=only)
 
 
-def _departure_note(change: MemberChange) -> Note:
+def _departure_note(change: GroupMemberChange) -> Note:
     member = f"{change.client}@{change.host} " if change.client else ""
     return Note("last member", f"{member}{_DEPARTURES.get(change.kind, 'was found missing')} at {local(change.at)}")
 
