@@ -125,7 +125,7 @@ class Verdict(Diagnosis, frozen=True, kw_only=True):
     @property
     def gravity(self) -> tuple[int, float]:
         """Returns a key that sorts the worst verdict first."""
-        return self.level.rank, 0.0 if self.level is Level.OK else -self.behind_seconds
+        return self.level.rank, 0.0 if self.kind in (VerdictKind.WELL, VerdictKind.IDLE) else -self.behind_seconds
 
     @property
     def full_cause(self) -> str:

@@ -51,15 +51,15 @@ class Kept(Generic[T]):
         self._asked: Session | None = None
         self._asking: asyncio.Task[ClusterRefusedError | None] | None = None
 
-    async def get(self, session: Session) -> T:
-        """Raises what the question raises."""
+    async def get(self, session: Session, patience: float = 0.0) -> T:
+        """Raises what the question raises. `patience` lengthens the wait, unless the answer is known to be slow."""
         if self._asked is not session:  # the connection is gone, so the request has no caller
             self._asked, self._asking, self._due = session, None, 0.0
         self._take_back(self._asking)
         if self._asking is None and asyncio.get_running_loop().time() >= self._due:
             self._asking = asyncio.create_task(self._renew(session, DRAWN if self._slow and self._answers else 0.0))
         if (asking := self._asking) is not None and not (self._slow and self._answers):
-            await asyncio.wait({asking}, timeout=PATIENCE if self._answers else None)
+            await asyncio.wait({asking}, timeout=PATIENCE + patience if self._answers else None)
             self._take_back(asking)
         return self._answers[-1]
 

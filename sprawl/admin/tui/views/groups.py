@@ -42,6 +42,8 @@ from sprawl.operations.groups import (
 from sprawl.operations.seeking import Aim, plan_seek, seek, targets
 
 _VERDICTS_SHOWN: Final = 2
+_ORDER_SECONDS: Final = 2.0
+"""Wait for the first verdicts. Otherwise the cursor would follow its row, away from the worst group."""
 _TYPE: Final = 6
 """Place of a group's type in its row."""
 _LEVEL_TONES: Final = {Level.WARNING: Tone.BAD, Level.UNKNOWN: Tone.WARNING, Level.ADVICE: Tone.WARNING}
@@ -70,7 +72,7 @@ class GroupsView(View):
         """Lists the worst group first, and groups without a verdict last."""
         survey, session = access.survey, access.session
         lags, groups, verdicts = await asyncio.gather(
-            access.group_lags(), survey.groups.get(session), survey.verdicts.get(session)
+            access.group_lags(), survey.groups.get(session), survey.verdicts.get(session, _ORDER_SECONDS)
         )
         reads = {group.name: group for group in groups}
         gravest: dict[str, Verdict] = {}
@@ -110,6 +112,12 @@ class ShareGroupsView(ListedView):
 
     def open(self, row: Row) -> View:
         return GroupOffsetsView(str(row.cells[0]), share=True)
+
+
+class UnreadMessagesView(MessagesView):
+    """Keeps the cursor on the next record of a group."""
+
+    follows = False
 
 
 class GroupOffsetsView(View):
@@ -204,7 +212,9 @@ class GroupOffsetsView(View):
         topic, partition, offset, end, lag = row.cells[:5]
         if not self._share and isinstance(end, int) and isinstance(lag, int):
             offset = end - lag
-        return MessagesView(str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset)))
+        return UnreadMessagesView(
+            str(topic), int(str(partition)), place_of("earliest" if offset is None else str(offset))
+        )
 
     def turns(self) -> Sequence[Turn]:
         if self._share:

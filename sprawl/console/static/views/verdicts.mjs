@@ -23,7 +23,7 @@ export const rankOf = (verdict) => (verdict ? LEVELS.indexOf(verdict.level) : LE
 
 /** Orders as `Verdict.gravity` does. A missing verdict comes last. */
 export const byGravity = (one, other) => rankOf(one) - rankOf(other) || delayOf(other) - delayOf(one);
-const delayOf = (verdict) => (verdict && verdict.level !== "ok" ? verdict.behind_seconds : 0);
+const delayOf = (verdict) => (verdict && !["well", "idle"].includes(verdict.kind) ? verdict.behind_seconds : 0);
 
 export const Kind = ({ verdict, kind = verdict.kind }) =>
   html`<${Badge} tone=${["idle", "unknown"].includes(kind) && verdict.level === "ok" ? "quiet" : TONES[verdict.level]}>${kind.replaceAll("-", " ")}<//>`;
