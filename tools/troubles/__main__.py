@@ -5,7 +5,7 @@ warnings after that count.
 
 The limit of delays is two minutes.
 
-Exit code 0: each cause was a warning within five minutes of the start, and no healthy group had a warning.
+Exit code 0: each cause was named within five minutes of the start, and no healthy group had a warning.
 """
 
 from __future__ import annotations
@@ -63,7 +63,8 @@ _CAUSES: Final = {
 }
 """The kinds of warnings that each role must get."""
 _SLOW_SHARE: Final = "mailer-java"
-"""Advice counts for this group, because its delay grows too slowly to pass the limit."""
+_ADVISED: Final = (_SLOW_SHARE, "scoring", "audit", "archiver")
+"""Advice counts for these roles, because their delay grows slowly, or because they leave in order after seconds."""
 _SHARE_CAUSES: Final = {
     ("archiver-java", "about-to-lose"),
     ("archiver-java", "lost"),
@@ -103,7 +104,7 @@ def _application(client: str, bootstrap: str, directory: Path) -> Application:
 def _warnings(get: Callable[[str], Any], clients: Sequence[str]) -> Iterator[tuple[str, str, str]]:
     """Yields the group or producer, the kind and the message of each warning about applications."""
     for verdict in get("/v1/verdicts"):
-        if verdict["level"] == "warning" or (verdict["group"], verdict["level"]) == (_SLOW_SHARE, "advice"):
+        if verdict["level"] == "warning" or (verdict["level"] == "advice" and verdict["group"].startswith(_ADVISED)):
             yield verdict["group"], verdict["kind"], verdict["message"]
     for alert in get("/v1/alerts?of=cluster"):
         text = alert["text"]

@@ -141,7 +141,7 @@ class GroupJudge:
         positions, symptom, lags = memory.positions, memory.symptom, facts.partitions.get(topic, ())
         positions.note(lags, facts)
         if positions.commits_promptly:
-            symptom.history = with_fields(symptom.history, commits=True)
+            symptom.history = with_fields(symptom.history, commits=True, fetches_ahead=False)
             return lags
         if self._fails(topic, facts, positions.committed_at):
             return [positions.without_fetches(lag, facts) for lag in lags]

@@ -216,7 +216,8 @@ def test_a_nightly_job_is_idle_and_then_catches_up() -> None:
     assert verdict.done_in_seconds == pytest.approx(app.now - began, rel=0.05)
     app.leave(member)
     assert app.run(HOUR).kind is VerdictKind.IDLE
-    assert not app.warnings
+    assert app.warnings[0][0] == pytest.approx(23 * HOUR + app.limit, abs=30), "its first night has no rhythm yet"
+    assert {verdict.kind for _, verdict in app.warnings} == {VerdictKind.CATCHING_UP}
 
 
 @pytest.mark.parametrize("speed", [1000, 14, 0], ids=["keeping up", "catching up", "paused"])

@@ -175,7 +175,6 @@ class Stage:
     async def audit(self) -> None:
         member = Member(self.world, "audit", "logins")
         await member.commit(2)
-        await member.beat(-1)
 
     async def indexer(self) -> None:
         member = Member(self.world, "indexer", "pages")
