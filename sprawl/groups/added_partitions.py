@@ -65,6 +65,8 @@ class StartPositions:
         self._recent = recent
         self._readers: dict[PartitionAddition, set[str]] = {}
         """Groups that read the topic when the addition became known here, and that may still lack a position."""
+        self._told: dict[PartitionAddition, dict[str, set[str]]] = {}
+        """The members that each group had when it first got positions that are not stored."""
 
     def groups(self, image: MetadataImage, now: Instant) -> list[str]:
         """Returns the groups that may lack a position."""
@@ -87,6 +89,23 @@ class StartPositions:
             start = CommittedOffset(0, -1, "", now.wall_ms, topic_id=topic.id)
             yield from (OffsetRecord(group_id, topic.name, index, start) for index in lacking if index not in pending)
 
+    def unstored(self, group_id: str, image: MetadataImage, now: Instant) -> list[OffsetRecord]:
+        """Returns the positions of a group without commits. They end when a member that may have used them is gone,
+        because its successor would read the partition again."""
+        self._learn(image, now)
+        group = self._shard.that_commits(group_id)
+        for addition, readers in self._readers.items():
+            if group is not None and group_id in readers:
+                if isinstance(group, ClassicGroup):
+                    members = {member.member_id for member in group.members}
+                else:
+                    members = set(group.members)
+                told = self._told.setdefault(addition, {})
+                told[group_id] = told.get(group_id) or members
+                if not told[group_id] <= members:
+                    readers.remove(group_id)
+        return list(self.missing(group_id, image, now))
+
     def is_worth_storing(self, position: OffsetRecord) -> bool:
         """Returns False for a group that has committed nothing in the topic. Some groups never commit, and would read
         the partition from a stored position again after each restart."""
@@ -96,6 +115,7 @@ class StartPositions:
         additions = self._recent.at(now.monotonic_ms)
         if not additions and not self._readers:
             return
+        self._told = {addition: told for addition, told in self._told.items() if addition in additions}
         known, self._readers = self._readers, {}
         for addition in additions:
             self._readers[addition] = known[addition] if addition in known else self._readers_of(addition, image)

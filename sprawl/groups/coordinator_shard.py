@@ -346,7 +346,7 @@ class GroupCoordinatorShard:
             return self._shard.offsets(group_id)
         await self._store_starts(group_id)
         offsets = self._shard.offsets(group_id)
-        unstored = list(self._starts.missing(group_id, self._image(), self._now()))
+        unstored = self._starts.unstored(group_id, self._image(), self._now())
         if unstored:
             offsets = offsets.copy()
             for start in unstored:

@@ -104,6 +104,18 @@ async def test_a_group_that_never_commits_has_its_position_only_for_a_while(
         assert await positions(api) == [NONE] * 4
 
 
+@pytest.mark.parametrize("kind", KINDS)
+async def test_a_restart_without_commits_repeats_no_added_partition(tmp_path: Path, kind: type[ClassicMember]) -> None:
+    async with asked(tmp_path, group_initial_rebalance_delay_ms="0") as api:
+        await prepare(api)
+        member = kind(api)
+        await member.join()
+        await grow(api)
+        assert [await positions(api), await positions(api)] == [[NONE, NONE, 0, 0]] * 2
+        await member.leave()
+        assert await positions(api) == [NONE] * 4
+
+
 async def test_a_group_that_comes_later_begins_where_its_consumers_say(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         await prepare(api)
