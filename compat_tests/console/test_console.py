@@ -433,6 +433,21 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         page.shows("Search in this view")
 
 
+def test_a_topic_names_its_unread_records_before_a_change(page: Browser) -> None:
+    cluster = PretendedCluster()
+    message = "group billing has not read 990 records of orders.placed"
+    cluster.answers["/v1/topics/{name}/unread"] = lambda name, setting="": [
+        {"group": "billing", "records": 990, "message": message}
+    ]
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/topics/orders.placed/settings")
+        for button in ("[aria-label='Change retention.ms']", "button.danger"):
+            page.click(button)
+            page.shows(message)
+            page.click("dialog button", "Cancel")
+            page.lacks(message)
+
+
 def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> None:
     cluster = PretendedCluster()
     group = cluster.ask("/v1/groups/orders-reader")

@@ -109,7 +109,7 @@ class PretendedCluster:
             "/v1/topics/{name}": lambda name: next(each for each in self.topics if each["name"] == name),
             "/v1/topics/{name}/partitions": self._partitions,
             "/v1/topics/{name}/configs": lambda name: CONFIGS,
-            "/v1/topics/{name}/unread": lambda name: [],
+            "/v1/topics/{name}/unread": lambda name, setting="": [],
             "/v1/topics/{name}/schemas": lambda name: [],
             "/v1/topics/{name}/refusals": lambda name: {"validates": False, "refusals": []},
             "/v1/topics/{name}/clients": lambda name: {"groups": ["orders-reader"], "writers": [WRITER]},
