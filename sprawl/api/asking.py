@@ -16,13 +16,14 @@ from uuid import UUID
 
 from sprawl.alerts.brokers import unwatched_alert
 from sprawl.any_node.tunnels import ABOUT_ONE_BROKER
-from sprawl.api.declarations import CLIENT_ID, Caller
+from sprawl.api.declarations import Caller
 from sprawl.api.decoded_records import RequestReaders
 from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import VisibleTopics
 from sprawl.config.http_settings import AlertSilence
 from sprawl.contract.alerts import ALERTS, Alert
 from sprawl.contract.calls import A, NodeCall, NoQuery
+from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
@@ -198,7 +199,7 @@ class ClusterClient:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
         number = next(self._numbers)
         return RequestContext(
-            version, CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
+            version, HTTP_CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
         )
 
 

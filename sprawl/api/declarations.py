@@ -40,8 +40,6 @@ class Caller:
     listener: str = "HTTP"
 
 
-CLIENT_ID: Final = "http"
-"""The client id of all callers, for quotas and logs."""
 SILENT_BROKERS: Final = "Silent-Brokers"
 
 

@@ -8,8 +8,9 @@ from typing import Final
 
 from msgspec import UNSET, structs
 
-from sprawl.api.declarations import CLIENT_ID, Caller
+from sprawl.api.declarations import Caller
 from sprawl.config.definitions import ConfigError
+from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.fields import Omittable
 from sprawl.contract.records import (
     Base64Bytes,
@@ -60,7 +61,7 @@ class RequestReaders:
     def quota(self, caller: Caller, patience: float) -> ReadQuota:
         """`patience`: seconds for which the request waits for its quotas."""
         quotas = self._services.quotas.client_quotas
-        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, CLIENT_ID, patience)
+        return ReadQuota(quotas, self._runtime.clock, caller.principal.name, HTTP_CLIENT_ID, patience)
 
     def of(self, caller: Caller, name: str, quota: ReadQuota) -> RecordReader:
         has_schemas = self._own is None or self._own.has_schemas

@@ -11,7 +11,8 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sprawl.api.asking import ClusterClient
-from sprawl.api.declarations import CLIENT_ID, Caller
+from sprawl.api.declarations import Caller
+from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.queues import ACKNOWLEDGE_RECEIPTS, ReceiptsCall, ReceiptsQuery, ReceivedRecords, RecordRefusal
 from sprawl.handlers.share_fetch import EXACT, by_topic
 from sprawl.quorum.image import TopicIdPartition, TopicImage
@@ -126,7 +127,7 @@ class QueueLeaders:
             raise ApiError(ErrorCode.LEADER_NOT_AVAILABLE, f"broker {node} does not answer")
         context = RequestContext(
             request.MAX_VERSION,
-            CLIENT_ID,
+            HTTP_CLIENT_ID,
             caller.client_host,
             caller.principal,
             caller.listener,

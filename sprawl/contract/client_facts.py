@@ -11,6 +11,9 @@ from sprawl.contract.calls import NodeCall
 
 LONGEST_NAME: Final = 250
 
+HTTP_CLIENT_ID: Final = "http"
+"""The client id of all callers of the HTTP API, for quotas and in groups."""
+
 
 class ClientName(Struct, frozen=True, array_like=True, gc=False):
     """Tells consumers apart, because a fetch names no group."""

@@ -12,6 +12,7 @@ from math import ceil, inf
 from statistics import median
 from typing import Final, NamedTuple
 
+from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.groups.health.causes import TopicCase
@@ -64,6 +65,9 @@ class ConsumerDemand:
     def note(self, facts: GroupFacts, cases: Sequence[TopicCase], verdicts: Sequence[Verdict]) -> None:
         seconds = facts.now - self._noted_at
         if seconds < _STEP_SECONDS or (self.pace is None and not any(case.behind for case in cases)):
+            return
+        if facts.is_share and any(member.client == HTTP_CLIENT_ID for member in facts.members):
+            self.wanted = None  # such a member stands for any number of workers
             return
         cases = [case for case in cases if case.members]
         ends_before = self._ends

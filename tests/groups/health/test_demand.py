@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
 from sprawl.contract.unread import KeySample
@@ -49,6 +51,13 @@ def test_only_a_share_group_wants_more_members_than_partitions(is_share, exceeds
     app = Application(30, 30, is_share=is_share)
     app.join(10)
     assert (app.run(5 * MINUTE).consumers_wanted > 2) is exceeds
+
+
+def test_workers_over_http_get_no_figure():
+    app = Application(30, is_share=True)
+    member = app.join(10)
+    member.facts = replace(member.facts, client="http")
+    assert app.run(5 * MINUTE).consumers_wanted is None
 
 
 def test_a_hot_key_wants_no_more_members():
