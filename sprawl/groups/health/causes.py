@@ -178,7 +178,9 @@ class TopicCase:
         return self.says(causes[0].kind, level, text, ". Also ".join(filter(None, steps)), leading.command)
 
     def _unexplained(self, is_late: bool) -> Verdict:
-        if not self.members and not self.is_moving:
+        if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
+            return self.says(VerdictKind.UNKNOWN, _OK, f"was behind in {self.topic}, and its delay is not known yet")
+        if not self.members and not self.is_moving and not is_late:
             backlog = f": {self._backlog()}" if self.behind else ""
             state = (
                 f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
@@ -265,7 +267,7 @@ class TopicCase:
         if self.is_moving or self.is_retired:
             return None
         if not self.members:
-            return self._stopped(is_late)
+            return self._stopped(is_late) if self.now - self._stays.changed_at >= BEHIND_SECONDS else None
         has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
         if has_just_begun or not any(part.is_still(self.now) for part in self.behind):
             return None

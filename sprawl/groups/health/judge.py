@@ -132,7 +132,7 @@ class GroupJudge:
         else:
             self._note_run(topic, memory, facts)
         case = TopicCase(self._group, topic, facts, memory.progress, self.stays, memory.symptom)
-        lacks_ages = is_settling and any(lag.records and lag.unread is None for lag in lags)
+        lacks_ages = is_settling and any(lag.records and not (lag.unread and lag.unread.next_record) for lag in lags)
         memory.symptom.note_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
         return case
 

@@ -7,9 +7,11 @@ import pytest
 from sprawl.alerts.catalog import RULES
 from sprawl.contract.client_facts import ClientFact, ClientFactKind, ClientName, CountedFact, FetchPosition
 from sprawl.contract.diagnosis import DoctorCheck, Level
-from sprawl.contract.unread import KeySample
+from sprawl.contract.unread import KeySample, UnreadFacts
 from sprawl.contract.verdicts import MemberChangeKind, VerdictKind
 from sprawl.groups.health.client_index import ClientIndex
+from sprawl.groups.health.facts import GroupFacts, PartitionLag
+from sprawl.groups.health.judge import GroupJudge
 from sprawl.reporting.client_journal import MOST_CLIENTS, MOST_FACTS, ClientJournal
 from tests.alerts.staged import holding, verdict_of
 from tests.groups.health.application import CLIENT, DAY, HOUR, MINUTE, Application
@@ -118,6 +120,17 @@ def test_outages_with_a_fault_are_no_rhythm() -> None:
     for _ in range(2):
         pause(app, HOUR)
     assert app.verdict.limit_seconds == app.limit
+
+
+@pytest.mark.parametrize("unread", [None, UnreadFacts(900)])
+def test_a_new_coordinator_that_lacks_the_age_of_a_record_sees_no_recovery(unread: UnreadFacts | None) -> None:
+    app = service()
+    app.leave(app.members[0], killed=True)
+    app.run(10 * MINUTE)
+    judge = GroupJudge("billing", app.history)
+    lags = {"orders": [PartitionLag("billing", "orders", 0, 300, 600, 0.0, 0, 900, unread=unread)]}
+    (verdict,) = judge.judge(GroupFacts(app.now, int(app.now * 1000), lags)).verdicts
+    assert (verdict.kind, judge.history.topics) == (VerdictKind.UNKNOWN, app.history.topics)
 
 
 def test_a_replay_gets_the_whole_limit() -> None:
