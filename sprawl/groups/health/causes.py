@@ -353,7 +353,7 @@ class TopicCase:
 
     def _lost_sessions(self) -> VerdictCause | None:
         stays = self._stays.lost_sessions(self.now - RESTART_SECONDS)
-        if len(stays) < 2 or self._is_catching_up():
+        if len(stays) < 2 or (self._is_catching_up() and self.now - stays[-1].ended > _FAR_SECONDS):
             return None
         cause = f"has lost {len(stays)} sessions in {duration_text(RESTART_SECONDS)}: {stays[-1].member} "
         cause += "missed its heartbeats or a rebalance, although its process lived on"
