@@ -3,6 +3,13 @@
 groups:
   - name: sprawl
     rules:
+      - alert: SprawlTargetDown
+        expr: >-
+          up{job=~".*sprawl.*"} == 0 or absent(up{job=~".*sprawl.*"})
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot read node {{ $labels.instance }}, so sums and other alerts lack its part"
       - alert: SprawlBrokerLost
         expr: >-
           sum(kafka_controller_kafkacontroller_fencedbrokercount) > 0

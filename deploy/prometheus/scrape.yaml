@@ -1,6 +1,6 @@
-# For prometheus.yml: every node is asked; what belongs to the cluster is told by one of them.
+# For prometheus.yml: one node names all others. Add a second URL, so that Prometheus can start while that node is down.
 scrape_configs:
   - job_name: sprawl
     scrape_interval: 15s
-    static_configs:
-      - targets: ["127.0.0.1:9644"]
+    http_sd_configs:
+      - url: http://127.0.0.1:9644/metrics/targets

@@ -93,8 +93,8 @@ def misdirected_host(headers: Mapping[str, str], names: Collection[str] = ()) ->
 
 
 def refuse_misdirected_metrics(names: Collection[str], path: str, headers: Mapping[str, str]) -> HttpPage | None:
-    """Guards the one page that names topics, groups and clients. It needs no login, so logins do not protect it."""
-    if not path.endswith("/metrics") or not (name := misdirected_host(headers, names)):
+    """Guards the pages that name topics, groups, clients and nodes without a login."""
+    if not path.endswith(("/metrics", "/metrics/targets")) or not (name := misdirected_host(headers, names)):
         return None
     return HttpPage(421, "text/plain; charset=utf-8", f"{_why_misdirected(name)}\n".encode())
 

@@ -56,6 +56,10 @@ class HttpAddress:
     port: int
     encrypted: bool = False
 
+    @property
+    def url(self) -> str:
+        return f"{'https' if self.encrypted else 'http'}://{address(self.host, self.port)}"
+
     def __str__(self) -> str:
         return f"{'https://' if self.encrypted else ''}{address(self.host, self.port)}"
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import PROTOCOLS, ListenerEndpoint
-from sprawl.quorum.addresses import HOST_LABEL, START_LABEL, WEIGHT_LABEL
+from sprawl.quorum.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
 from sprawl.quorum.image import ListenerImage
 from sprawl.quorum.voters import LISTENER as PEER_LISTENER
 from sprawl.quorum.voters import Address
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
+WILDCARDS: Final = frozenset({"", "0.0.0.0", "::"})  # noqa: S104 - recognised, not bound to
 
 
 class Listeners:
@@ -157,7 +157,7 @@ class Listeners:
     def address(self) -> Address:
         """Address for other nodes. It is not the advertised one, which may be a proxy in front of all nodes."""
         endpoint = self._config.endpoints[0]
-        if endpoint.host not in _WILDCARDS:
+        if endpoint.host not in WILDCARDS:
             return Address(endpoint.host, self.port)
         if endpoint.name not in self._config.any_node_listeners:
             return Address(endpoint.advertised_host, endpoint.advertised_port or self.port)
@@ -171,6 +171,7 @@ class Listeners:
             HOST_LABEL: config.sprawl_host,
             WEIGHT_LABEL: str(config.sprawl_weight),
             START_LABEL: config.sprawl_start_command,
+            HTTP_LABEL: "" if config.http is None else config.http.url,
         }
         return (
             *(

@@ -150,6 +150,11 @@ class BrokerNode:
         """True if no other node can lead this node's partitions yet."""
         return self._services is not None and self._services.records.lifecycle.surely_active
 
+    @property
+    def image(self) -> MetadataImage | None:
+        """The metadata of the cluster; None early in the start."""
+        return None if self._services is None else self._services.image()
+
     def faults(self) -> Iterator[str]:
         """Yields faults because of which clients may fail, though the node serves them."""
         if self._services is not None and self._services.logs.full:

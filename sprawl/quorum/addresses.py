@@ -19,6 +19,8 @@ WEIGHT_LABEL: Final = "SPRAWL-WEIGHT"
 """The same for `sprawl.weight`, as the broker's own settings have it."""
 START_LABEL: Final = "SPRAWL-START"
 """The same for the command that starts the broker."""
+HTTP_LABEL: Final = "SPRAWL-HTTP"
+"""The same for the URL of the broker's HTTP listener."""
 _WITH_TLS: Final = (1, 3)
 """SSL and SASL_SSL, as `ListenerImage` has them."""
 Source = Callable[[int], Address | None]
@@ -56,6 +58,11 @@ def own_weight(broker: BrokerImage) -> float | None:
 def start_command(broker: BrokerImage) -> str:
     """Returns the command that starts the broker again; empty if it reports none."""
     return next((each.host for each in broker.listeners if each.name == START_LABEL), "")
+
+
+def http_url(broker: BrokerImage) -> str:
+    """Returns the URL of the broker's HTTP listener; empty if it reports none."""
+    return next((label.host for label in broker.listeners if label.name == HTTP_LABEL), "")
 
 
 class AddressBook:

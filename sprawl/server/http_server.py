@@ -36,6 +36,7 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
 from sprawl.server.registry_http import AnyRegistry, RegistryHttp
+from sprawl.server.scrape_targets import targets_page
 from sprawl.server.tables_http import TablesHttp
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
@@ -114,6 +115,9 @@ class HttpServer:
                 config.sprawl_openid_redirect_url if config.openid else "",
             ),
         )
+
+    def scrape_targets(self) -> HttpPage:
+        return targets_page(self._node.image, self._config.sprawl_host)
 
     def refuse_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
         where = self._config.http

@@ -277,7 +277,8 @@ class _NodeProcess:
             registry=self._node.metrics,
         )
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
-        pages = with_prefix({**console_pages(runtime.files), **status}, self._config.http_path_prefix)
+        own = {**console_pages(runtime.files), **status, "/metrics/targets": http_server.scrape_targets}
+        pages = with_prefix(own, self._config.http_path_prefix)
         server = StatusServer(runtime.network, pages, http_server.front, tls, http_server.refuse_page)
         try:
             port = await server.start(where.host, where.port)

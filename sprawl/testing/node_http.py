@@ -26,7 +26,7 @@ class NodeHttp:
             ready=lambda: HealthStatus(node.ready, "not ready", "; ".join(node.faults())),
             registry=node.metrics,
         )
-        pages = {**console_pages(runtime.files), **status}
+        pages = {**console_pages(runtime.files), **status, "/metrics/targets": self._api.scrape_targets}
         self._server = StatusServer(runtime.network, pages, self._api.front, refuse_page=self._api.refuse_page)
 
     async def start(self) -> None:

@@ -83,5 +83,6 @@ def test_each_built_in_alert_has_its_prometheus_rule() -> None:
     exported = {
         rule["alert"]: (rule["labels"]["severity"], int(rule["for"][:-1]) * units[rule["for"][-1]]) for rule in rules()
     }
+    assert exported.pop("SprawlTargetDown") == ("warning", 120)
     kinds = [rule.kind for rule in RULES.values() if rule.kind.expr is not None]
     assert exported == {kind.name: (kind.level, kind.after if kind.expr else 0) for kind in kinds}

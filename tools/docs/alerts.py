@@ -9,6 +9,7 @@ from typing import Final
 
 from sprawl.alerts.catalog import RULES
 from sprawl.alerts.rule import AlertKind, AlertRule
+from sprawl.contract.diagnosis import Level
 
 _HEAD: Final = """# Alerts
 
@@ -23,6 +24,14 @@ groups:
   - name: sprawl
     rules:
 """
+_DEAD_TARGET: Final = AlertKind(
+    "SprawlTargetDown",
+    Level.WARNING,
+    after=120,
+    expr='up{job=~".*sprawl.*"} == 0 or absent(up{job=~".*sprawl.*"})',
+    summary="Prometheus cannot read node $instance, so sums and other alerts lack its part",
+)
+"""The one alert that only Prometheus can raise."""
 _SHORT_VARIABLE: Final = re.compile(r"(?<!\{\{ )\$(\w+)")
 
 
@@ -40,7 +49,8 @@ def section(rule: AlertRule) -> str:
 
 
 def prometheus_rules() -> str:
-    return _RULES_HEAD + "".join(prometheus_rule(rule.kind) for rule in RULES.values() if rule.kind.expr is not None)
+    kinds = [_DEAD_TARGET, *(rule.kind for rule in RULES.values())]
+    return _RULES_HEAD + "".join(prometheus_rule(kind) for kind in kinds if kind.expr is not None)
 
 
 def prometheus_rule(kind: AlertKind) -> str:

@@ -1,0 +1,32 @@
+"""Lists the nodes for Prometheus' HTTP service discovery. A node that is down stays listed until it is unregistered."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from sprawl.config.listeners import address, is_loopback
+from sprawl.node.listeners import WILDCARDS
+from sprawl.quorum.addresses import host_label, http_url, peer_address
+from sprawl.quorum.image import MetadataImage
+from sprawl.reporting.http import HttpPage
+
+
+def targets_page(image: MetadataImage | None, machine: str) -> HttpPage:
+    """`machine` is that of this node. After an error, Prometheus keeps the targets that it has."""
+    if image is None or not image.brokers:
+        return HttpPage(503, "text/plain; charset=utf-8", b"this node does not know the cluster yet\n")
+    groups = [{"targets": [target], "labels": {"__scheme__": scheme}} for scheme, target in _targets(image, machine)]
+    return HttpPage(200, "application/json", json.dumps(groups).encode() + b"\n")
+
+
+def _targets(image: MetadataImage, machine: str) -> Iterator[tuple[str, str]]:
+    """Replaces the loopback address of another machine, because it would lead to a node of this machine again."""
+    for _, broker in sorted(image.brokers.items()):
+        url, peer = urlsplit(http_url(broker)), peer_address(broker)
+        if url.port and peer is not None:
+            host = url.hostname or ""
+            if host in WILDCARDS or (is_loopback(host) and host_label(broker) != machine):
+                host = peer.host
+            yield url.scheme, address(host, url.port)
