@@ -14,6 +14,7 @@ import pytest
 
 from sprawl.admin.shims import configs, console, consumer_groups
 from sprawl.admin.shims.__main__ import main
+from sprawl.contract.groups import GroupRow
 from sprawl_protocol.records import Record
 
 _PROGRAM = """
@@ -120,8 +121,8 @@ def test_delete_all_groups_deletes_only_consumer_groups(
     )
     deleted: list[str] = []
 
-    async def groups(_: object) -> list[dict[str, str]]:
-        return [{"name": name, "type": kind, "protocol": protocol, "state": "Empty"} for name, kind, protocol in kinds]
+    async def groups(_: object) -> list[GroupRow]:
+        return [GroupRow(name, "Empty", kind, protocol) for name, kind, protocol in kinds]
 
     async def delete(_: object, names: list[str]) -> None:
         deleted.extend(names)

@@ -91,6 +91,9 @@ async def test_commands_do_not_take_this_machine_for_that_of_a_broker(
     async def address(_: int) -> tuple[str, int]:
         return broker, 9092
 
+    async def host_of(_: int) -> str:
+        return broker
+
     monkeypatch.setattr(http_api, "setting_of", setting_of)
-    session: Any = SimpleNamespace(address=address)
+    session: Any = SimpleNamespace(address=address, host_of=host_of)
     assert await http_api.address_at(session, 1) == expected

@@ -62,7 +62,7 @@ async def test_health_checks_and_clients_use_tls_where_the_node_does(tmp_path: P
         where = Target((), 10.0, client_settings(given).tls, Credentials("PLAIN", "ann", "secret"))
 
         def ask(scheme: str) -> object:
-            return http_api.request(where, f"{scheme}127.0.0.1:{port}", "GET", "/v1/x", timeout=10.0)
+            return http_api.request(where, f"{scheme}127.0.0.1:{port}", "GET", "/v1/x", answer=object, timeout=10.0)
 
         assert await asyncio.to_thread(ask, "https://") == ["Basic YW5uOnNlY3JldA==", 1]
 
