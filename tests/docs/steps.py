@@ -64,12 +64,12 @@ def _blocks(page: str) -> Iterator[tuple[int, str, list[str]]]:
 
 
 def _commands(first: int, lines: list[str]) -> Iterator[tuple[int, str]]:
-    """One a line, but for those that a backslash continues."""
+    """Yields a command for each line. A backslash continues it, and so does a here-document up to END."""
     begun, command = first, ""
     for number, line in enumerate(lines, first):
         begun = begun if command else number
         command += line
-        if line.endswith("\\"):
+        if line.endswith("\\") or ("<<'END'" in command and line != "END"):
             command += "\n"
             continue
         if command.strip() and not command.startswith("#"):
