@@ -76,25 +76,29 @@ class LossCase:
             kind=loss.kind,
             level=min(loss.level, behind.level, key=lambda level: level.rank),
             cause=f"{loss.cause}. It {behind.cause}",
-            step=f"{behind.step_with_command}. Also {loss.step}"
-            if loss.command
-            else f"{loss.step}. Also {behind.step}",
+            step=_joined_steps(loss, behind),
             command=loss.command or behind.command,
             cures=loss.cures,
             loses_in_seconds=loss.loses_in_seconds,
         )
 
-    def _says(self, kind: VerdictKind, cause: str, step: str, cure: Cure | None = None) -> Verdict:
+    def _says(self, kind: VerdictKind, cause: str, step: str, *cures: Cure) -> Verdict:
         """Builds a warning; or advice, if the group is not expected to read the records."""
         case = self._case
         is_unconcerned = case.is_retired or (case.facts.has_own_limit and case.facts.limit_seconds is None)
         verdict = case.says(
             kind, Level.ADVICE if is_unconcerned and not self._is_awaited else Level.WARNING, cause, step
         )
-        if cure is None:
+        if not cures:
             return verdict
-        command = cure.command(case.group) + " --yes" * (cure.kind == CureKind.KEEP)  # `keep` moves no offset
-        return with_fields(verdict, command=command, cures=(cure, *verdict.cures))
+        command = cures[0].command(case.group) + " --yes" * (cures[0].kind == CureKind.KEEP)  # `keep` moves no offset
+        return with_fields(verdict, command=command, cures=(*cures, *verdict.cures))
+
+    def _keeping(self, part: PartitionProgress) -> tuple[Cure, ...]:
+        """Returns the cure `keep`, unless the topic waits for the group already, or cannot."""
+        case = self._case
+        has_no_effect = self._is_awaited or "," in case.group or case.facts.is_share or part.lag.is_fetched
+        return () if has_no_effect else (Cure(CureKind.KEEP, case.topic),)
 
     @property
     def _is_awaited(self) -> bool:
@@ -207,8 +211,10 @@ class LossCase:
         cause = LossReason.DELETED.sentence(lost)
         if case.members or case.facts.is_share or case.has_moved:
             return self._says(VerdictKind.LOST, cause, "keep records longer, if the group needs them")
-        step = "before its consumers start, move it to the oldest record, so that auto.offset.reset skips no more"
-        return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic))
+        keeping = self._keeping(deleted[0])
+        step = "stop further losses with the cure `keep`. Then, " if keeping else ""
+        step += "before you start its consumers, move it to the oldest record, so that auto.offset.reset skips no more"
+        return self._says(VerdictKind.LOST, cause, step, Cure(CureKind.RESUME, case.topic), *keeping)
 
     def _may_have_fetched(self, part: PartitionProgress) -> bool:
         case = self._case
@@ -238,11 +244,9 @@ class LossCase:
             return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=soonest)
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
         step += f", or raise {end.setting}"
-        cure = None
-        if not (self._is_awaited or "," in case.group or case.facts.is_share or part.lag.is_fetched):
-            cure = Cure(CureKind.KEEP, case.topic)
+        if keeping := self._keeping(part):
             step += ", or let the topic wait for the group"
-        verdict = self._says(VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, cure)
+        verdict = self._says(VerdictKind.ABOUT_TO_LOSE, f"is about to lose records: {threat}", step, *keeping)
         return with_fields(verdict, loses_in_seconds=soonest)
 
     def _countdowns(self, part: PartitionProgress) -> Iterator[Countdown]:
@@ -282,3 +286,13 @@ class LossCase:
         if at_ms is not None and lag.committed_ms is not None and not lag.is_fetched:
             notice = notice_for((at_ms - lag.committed_ms) / 1000)
             yield Countdown(max(at_ms - facts.wall_ms, 0) / 1000, notice, OFFSETS_EXPIRY)
+
+
+def _joined_steps(loss: Verdict, behind: Verdict) -> str | None:
+    """Puts the step with the command last. A stopped group gets only its cure, which must precede a restart."""
+    if loss.command is None:
+        return f"{loss.step}. Also {behind.step}"
+    if any(cause.kind is VerdictKind.STOPPED for cause in behind.causes):
+        return loss.step
+    order = "Also" if loss.kind is VerdictKind.ABOUT_TO_LOSE else "But first,"
+    return f"{behind.step_with_command}. {order} {loss.step}"

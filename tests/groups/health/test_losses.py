@@ -162,3 +162,13 @@ def test_a_group_without_commits_has_the_countdown_of_its_fetch_position() -> No
     app.fetch_offset = lambda log: min(log.end, 2 * HOUR)
     app.join()
     assert app.run(3 * HOUR).loses_in_seconds == pytest.approx(9 * HOUR, abs=10)
+
+
+def test_wording_for_a_killed_service_puts_its_cures_before_a_restart() -> None:
+    app = Application(1, retention=HOUR)
+    member = app.join()
+    app.run(120)
+    app.leave(member, killed=True)
+    verdict = app.run(2 * HOUR)
+    assert [cure.kind for cure in verdict.cures] == ["resume", "keep"]
+    assert "restart" not in verdict.step
