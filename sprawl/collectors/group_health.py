@@ -10,7 +10,7 @@ from typing import Final
 from sprawl.calls.node_calls import NodeCalls
 from sprawl.collectors.group_losses import GroupLosses
 from sprawl.config.groups import MAX_DELAY
-from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName
+from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientName, NodeClientFacts
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.events.event_log import EventLog
@@ -36,6 +36,7 @@ from sprawl_protocol.errors import ApiError
 
 _GROUPS_PER_TURN: Final = 20
 _HISTORIES_PER_WRITE: Final = 20
+_ANSWER_KEPT_SECONDS: Final = 60.0
 _STREAMS_ASSIGNOR: Final = "stream"
 
 
@@ -57,6 +58,8 @@ class GroupHealth:
         self._age_of = age_of
         self._max_delay_ms = max_delay_ms
         self._clients = ClientIndex()
+        self._answers: dict[int, tuple[float, NodeClientFacts]] = {}
+        """The latest answer of each node, with its time. Causes must not come and go because one answer is late."""
         self._overloaded: Set[int] = frozenset()
         self._fetched_topics: dict[str, list[str]] = {}
         """Topics in which the fetch positions of a group are wanted, by group."""
@@ -130,7 +133,7 @@ class GroupHealth:
         return [] if judge is None else judge.stays.changes(self._clock.monotonic(), self._clock.agreed_ms())
 
     async def _ask_about_clients(self, lags: Mapping[str, Mapping[str, Sequence[PartitionLag]]]) -> None:
-        """Asks all nodes, because followers serve consumers, too. A silent node costs causes, but no warning."""
+        """Asks all nodes, because followers serve consumers, too."""
         self._fetched_topics = {}
         clients: dict[ClientName, None] = {}
         async for name, judge in in_turns(self._judges.items()):
@@ -140,7 +143,10 @@ class GroupHealth:
         answers = await self._calls.ask(CLIENT_FACTS, ClientFactsQuery(list(clients)))
         self._overloaded = {node for node, answer in answers.by_node.items() if answer.is_overloaded}
         self._clients = ClientIndex()
-        for answer in answers.by_node.values():
+        now = self._clock.monotonic()
+        self._answers = {node: kept for node, kept in self._answers.items() if now - kept[0] < _ANSWER_KEPT_SECONDS}
+        self._answers |= {node: (now, answer) for node, answer in answers.by_node.items()}
+        for _, answer in self._answers.values():
             async for entry in in_turns(answer.facts):
                 self._clients.add_fact(entry)
             async for position in in_turns(answer.positions):

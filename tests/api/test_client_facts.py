@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
+from sprawl.contract.calls import NodeAnswers
 from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactKind, ClientFactsQuery
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.verdicts import VerdictKind
@@ -85,3 +87,6 @@ async def test_a_share_group_that_gives_up_records_warns_unless_its_limit_is_off
             await api.world.watch.measure()
             (verdict,) = api.world.watch.health.verdicts
             assert (verdict.kind, verdict.limit_seconds, verdict.level) == (VerdictKind.RECORDS_DROPPED, limit, level)
+        with patch.object(api.world.built[0].metadata.calls, "ask", return_value=NodeAnswers({}, [1])):
+            await api.world.watch.measure()
+        assert api.world.watch.health.verdicts[0].kind is VerdictKind.RECORDS_DROPPED, "one late answer changes nothing"
