@@ -18,6 +18,7 @@ from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, Me
 _MOST_STAYS: Final = 100
 _KEPT_SECONDS: Final = 6 * 3600.0
 _SHORT_SECONDS: Final = 600.0
+_NOTICED_SECONDS: Final = 20.0
 _APART_SECONDS: Final = 5.0
 _POLL_REASON: Final = "poll timeout"
 """Words in the reason that Java's consumer gives when it exceeds `max.poll.interval.ms`."""
@@ -97,8 +98,13 @@ class MemberStays:
 
     @property
     def latest(self) -> MemberStay | None:
-        """Returns the stay that has ended last."""
-        return self._past[-1] if self._past else None
+        """Returns the stay that has ended last. Only a look notices a removal, so a successor may have left before."""
+        if not self._past:
+            return None
+        last = self._past[-1]
+        before = self._past[-2] if len(self._past) > 1 else last
+        is_succeeded = not last.has_left and before.began > max(last.began, last.ended - _NOTICED_SECONDS)
+        return before if is_succeeded else last
 
     def changes(self, now: float, wall_ms: int) -> list[GroupMemberChange]:
         """Returns the joins and departures that this coordinator has seen, the latest last."""

@@ -133,6 +133,13 @@ def test_a_new_coordinator_that_lacks_the_age_of_a_record_sees_no_recovery(unrea
     assert (verdict.kind, judge.history.topics) == (VerdictKind.UNKNOWN, app.history.topics)
 
 
+def test_an_orderly_leave_right_after_the_end_of_an_old_session_is_the_last_departure() -> None:
+    app = service()
+    app.leave(app.members[0], killed=True)
+    app.leave(app.join())
+    assert app.run(HOUR).last_departure.kind is MemberChangeKind.LEFT
+
+
 def test_a_replay_gets_the_whole_limit() -> None:
     app = service(minutes=60, speed=3)
     app.logs[0].position = 0
