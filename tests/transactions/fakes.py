@@ -112,7 +112,7 @@ class TransactionCoordinating:
             lambda journal: TransactionShard(journal, self.clock.wall_ms, self._take_id, self.sender, 0.05),
             lambda: 1,
             sweeps_of(settings),
-            lambda: self.clock_in_doubt,
+            clock_in_doubt=lambda: self.clock_in_doubt,
         )
         self.coordinator = TransactionCoordinator(self.led, settings, self.clock.wall_ms)
 
