@@ -36,6 +36,12 @@ async def open_unknown(bootstrap: str) -> None:
     await client.close()
 
 
+def test_the_preview_of_an_abort_says_that_records_are_discarded(monkeypatch) -> None:
+    monkeypatch.setattr("sprawl.admin.commands.txn.run", lambda *_: None)
+    monkeypatch.setattr("sprawl.admin.commands.txn.show_one", lambda *_: None)
+    assert "discards" in CliRunner().invoke(cli.app, ["txn", "abort", "pay", "-b", "127.0.0.1:1"]).stderr
+
+
 def test_a_hanging_transaction_is_found_and_aborted() -> None:
     settings = {"transaction.partition.verification.enable": "false"}
     with Cluster(1, settings=settings, in_memory=True) as cluster:

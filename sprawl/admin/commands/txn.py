@@ -135,4 +135,5 @@ def txn_abort(
         return await abort_at(session, place[0], int(place[1]), int(place[2]), execute=yes)
 
     show_one(run(where, work), output)
-    typer.echo("aborted" if yes else "nothing was aborted; --yes does it", err=True)
+    preview = "nothing was aborted; --yes does it, and discards the transaction's records for read_committed consumers"
+    typer.echo("aborted" if yes else preview, err=True)

@@ -181,23 +181,37 @@ class TopicCase:
         if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
             return self.says(VerdictKind.UNKNOWN, _OK, f"was behind in {self.topic}, and its delay is not known yet")
         if not self.members and not self.is_moving and not is_late:
-            backlog = f": {self._backlog()}" if self.behind else ""
-            state = (
-                f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
-            )
-            return self.says(VerdictKind.IDLE, _OK, state + backlog)
+            return self._idle()
+        is_absent = not self.members and not self.facts.chooses_partitions
+        kept_up = f"kept up with {self.topic} at its latest commit" + ", but has no consumer there now" * is_absent
         if not self.behind:
             if self._has_no_position():
                 cause = f"has committed no offset in {self.topic}, and no fetch was seen: its progress is unknown"
                 return self.says(VerdictKind.UNKNOWN, _OK, cause)
-            return self.says(VerdictKind.WELL, _OK, f"keeps up with {self.topic}")
+            return self.says(VerdictKind.WELL, _OK, kept_up if is_absent else f"keeps up with {self.topic}")
         if not is_late and self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
-            return self.says(VerdictKind.WELL, _OK, f"kept up with {self.topic} at its latest commit")
+            return self.says(VerdictKind.WELL, _OK, kept_up)
         if self.rates is not None and self._is_catching_up():
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
             cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
             return with_fields(self.says(VerdictKind.CATCHING_UP, _OK, cause), done_in_seconds=seconds)
         return self.says(VerdictKind.UNKNOWN, _OK, f"is behind in {self.topic}, for no known cause: {self._backlog()}")
+
+    def _idle(self) -> Verdict:
+        cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
+        if not self.behind:
+            return self.says(VerdictKind.IDLE, _OK, cause)
+        cause += f": {self._backlog()}"
+        limit, step = self._symptom.limit(self.facts), None
+        if limit is not None and self._symptom.delay > limit:
+            cause += f". They are unread beyond the limit of {duration_text(limit)}, but "
+            if self.has_moved:
+                cause += "a move raises no warning"
+            else:
+                cause += f"a group that ran briefly or never warns only with a {MAX_DELAY} of its own"
+            if any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
+                step = f"records still arrive: if the group needs them, start a consumer of {self.topic}"
+        return self.says(VerdictKind.IDLE, _OK, cause, step)
 
     def _has_no_position(self) -> bool:
         return bool(self.members and self._records) and all(part.done is None for part in self.partitions)
@@ -271,7 +285,7 @@ class TopicCase:
         has_just_begun = self.now - self._stays.changed_at < _FAR_SECONDS
         if has_just_begun or not any(part.is_still(self.now) for part in self.behind):
             return None
-        suspects = self._suspects(self.behind)
+        suspects = self._suspects(VerdictKind.PAUSED, self.behind)
         cause = f"has members, but makes no progress in {self.topic}. A guess: they are paused, wait for another "
         cause += f"system, or hang at a record among {self._ranges(suspects)}"
         step = f"read the consumers' logs, or raise {MAX_DELAY} of the group if the pause is intended"
@@ -290,12 +304,12 @@ class TopicCase:
         step = f"restart its consumers. If the stop is intended, raise {MAX_DELAY} of the group, or delete the group"
         return VerdictCause(VerdictKind.STOPPED, cause, step)
 
-    def _suspects(self, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
+    def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
         """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
         suspects = []
         for part in parts[:_MOST_SUSPECTS]:
             first = self._repeated_offset(part) or part.lag.end - part.lag.records
-            last = max(min(first + _SUSPECT_RECORDS, part.lag.end) - 1, first)
+            last = max(min(first + _SUSPECT_RECORDS, part.end_at_failure(kind, first)) - 1, first)
             suspects.append(SuspectOffsets(part.lag.partition, first, last))
         return tuple(sorted(suspects, key=lambda offsets: offsets.partition))
 
@@ -305,9 +319,12 @@ class TopicCase:
         )
 
     def _guess_at_records(self, kind: VerdictKind, evidence: str, parts: Sequence[PartitionProgress]) -> VerdictCause:
-        suspects = self._suspects(parts)
-        cause = f"{evidence}. A guess: a system that its consumer needs is down, "
-        cause += f"or the consumer fails at a record among {self._ranges(suspects)}"
+        suspects = self._suspects(kind, parts)
+        stuck_at = self.now - min(part.still_for(self.now) for part in parts)
+        works = any(part.is_moving(self.now) and part.moves[-1] > stuck_at + _LOOK_SECONDS for part in self.partitions)
+        cause = f"{evidence}. A guess: "
+        cause += "as other partitions move, " if works else "a system that its consumer needs is down, or "
+        cause += f"the consumer fails at a record among {self._ranges(suspects)}"
         step = "read the error in the consumer's log"
         if len(suspects) > 1:
             return VerdictCause(kind, cause, step, None, True, suspects)
@@ -394,7 +411,8 @@ class TopicCase:
         return self._restarts(max(counts.values()), list(counts)) if counts else None
 
     def _restarts(self, count: int, parts: Sequence[PartitionProgress]) -> VerdictCause:
-        evidence = f"has started {count} times without progress in {self.topic}"
+        place = self.topic if len(parts) == len(self.partitions) else some_names([self._name(part) for part in parts])
+        evidence = f"has started {count} times without progress in {place}"
         return self._guess_at_records(VerdictKind.CRASH_LOOP, evidence, parts)
 
     def _starts_at(self, part: PartitionProgress) -> list[float]:
@@ -486,7 +504,7 @@ class TopicCase:
             f"{_rate_text(rates.total_arrived)} records per second"
         )
         hot = self._hot(hottest, arrived / total, evidence) if stands_out else None
-        return hot or self._too_slow(behind, evidence)
+        return hot or self._too_slow(behind, rates, evidence)
 
     def _hot(self, part: PartitionProgress, share: float, evidence: str) -> VerdictCause | None:
         keys = None if part.lag.unread is None else part.lag.unread.keys
@@ -502,7 +520,7 @@ class TopicCase:
         step = "spread the records evenly in the producers, because only one consumer can read a partition"
         return VerdictCause(VerdictKind.HOT_PARTITION, cause, step)
 
-    def _too_slow(self, behind: Sequence[PartitionProgress], evidence: str) -> VerdictCause:
+    def _too_slow(self, behind: Sequence[PartitionProgress], rates: ReadingRates, evidence: str) -> VerdictCause:
         owners, count = self._owners(), len(self.partitions)
         busy = {owner.id: owner for part in behind if (owner := owners.get(part.lag.partition))}
         if not self.facts.is_share and busy and busy.keys() < {owner.id for owner in owners.values()}:
@@ -516,7 +534,11 @@ class TopicCase:
             return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, evidence, "add consumers")
         if self.members and len(self.members) < min(count, len(behind)):
             cause = f"{evidence}. All members are busy: {len(self.members)} for {count} partitions"
-            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, f"add consumers, up to {count}")
+            step, most = f"add consumers, up to {count}", rates.total_read / len(self.members) * count
+            # The pace in one topic is too low an estimate for members that read several.
+            if most < rates.total_arrived and len(self.facts.subscribed) == 1:
+                step += f", and handle records faster: even {count} read only {_rate_text(most)} records per second"
+            return VerdictCause(VerdictKind.TOO_FEW_CONSUMERS, cause, step)
         step = "handle records faster. More partitions and consumers help only with new records, "
         step += "and break the order of keys while older records wait"
         return VerdictCause(VerdictKind.TOO_SLOW, evidence, step)

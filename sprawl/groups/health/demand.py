@@ -1,13 +1,14 @@
 """Computes how many consumers a group wants: its arrivals and its backlog, divided by the pace of one busy member.
 
 A member is busy while its commits leave old records unread. Only then do its records per second tell what it can do.
+If their age stays the same, it probably delays them on purpose, and is not busy.
 The figure is for the whole group, because a member divides its time among all topics.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import ceil, inf
 from statistics import median
 from typing import Final, NamedTuple
@@ -28,6 +29,7 @@ _DOUBLES_MS: Final = 4 * 86_400_000
 """An old pace counts for more. Otherwise one slow hour would keep a group large, and never busy again."""
 _RENEWED_MS: Final = 3_600_000
 _SAME_PACE: Final = 0.1
+_SAME_AGE_SECONDS: Final = 15.0
 _SLOW_MEMBER: Final = 0.8
 _LEAST_GAIN: Final = 0.25
 """Part of the expected gain that added members must bring."""
@@ -43,7 +45,8 @@ class _ReaderMark:
 
     at: float
     done: Mapping[PartitionProgress, int]
-    is_busy: bool
+    age: float
+    """Age of the records that it left unread. Stays until it has changed clearly, so that a slow drift adds up."""
 
 
 class _Throughput(NamedTuple):
@@ -73,12 +76,7 @@ class ConsumerDemand:
         ends_before = self._ends
         self._ends = {part: part.lag.end for case in cases for part in case.partitions}
         self._noted_at = facts.now
-        is_hindered = any(
-            cause.kind not in _CAUSES_OF_PACE
-            for verdict in verdicts
-            if verdict.topic in facts.subscribed
-            for cause in verdict.causes
-        )
+        is_hindered = any(_is_hindered(verdict) for verdict in verdicts if verdict.topic in facts.subscribed)
         if is_hindered or any(facts.unanswered.values()) or not self._ends:
             self._marks = {}
             return
@@ -110,7 +108,8 @@ class ConsumerDemand:
     def added_to(self, verdict: Verdict, facts: GroupFacts) -> Verdict:
         """Returns the verdict with the numbers of present and wanted consumers."""
         members, cause = len(facts.members), verdict.cause
-        if self.wanted is not None and self.pace is not None and verdict.topic in facts.subscribed:
+        is_relevant = verdict.topic in facts.subscribed and not _is_hindered(verdict)
+        if self.wanted is not None and self.pace is not None and is_relevant:
             cause += f". Consumers wanted: {self.wanted} (it has {members}; "
             cause += f"a busy one reads {self.pace.rate:,.10g} records per second)"
         return with_fields(verdict, cause=cause, members=members, consumers_wanted=self.wanted)
@@ -124,7 +123,11 @@ class ConsumerDemand:
             before = marks_before.get(reader)
             if before is not None and before.done.keys() == mark.done.keys() and mark.at > before.at:
                 rate = (sum(mark.done.values()) - sum(before.done.values())) / (mark.at - before.at)
-                (busy if before.is_busy and mark.is_busy and rate > 0 else others).append(rate)
+                is_behind = min(before.age, mark.age) >= BEHIND_SECONDS
+                is_steady = abs(mark.age - before.age) < _SAME_AGE_SECONDS
+                if is_behind and is_steady:
+                    self._marks[reader] = replace(mark, age=before.age)
+                (busy if is_behind and not is_steady and rate > 0 else others).append(rate)
         if not busy or median(busy) < _SLOW_MEMBER * max(others, default=0.0):
             return False
         members = len(facts.members) if facts.is_share else len(self._marks)
@@ -152,6 +155,10 @@ class ConsumerDemand:
         return True
 
 
+def _is_hindered(verdict: Verdict) -> bool:
+    return any(cause.kind not in _CAUSES_OF_PACE for cause in verdict.causes)
+
+
 def _for_whole_partitions(rates: Sequence[float], pace: float, partitions: int) -> int:
     """Returns the members that are needed, as assignors divide partitions by number, and never split one."""
     load = sum(min(rate / pace, 1.0) for rate in rates)
@@ -176,5 +183,5 @@ def _reader_marks(facts: GroupFacts, cases: Sequence[TopicCase]) -> Iterator[tup
 
 def _mark(parts: Sequence[PartitionProgress]) -> _ReaderMark:
     at = max(part.moved_at for part in parts)
-    is_busy = any(_left_old_records(part) for part in parts if part.moved_at == at)
-    return _ReaderMark(at, {part: part.lag.end - part.lag.records for part in parts}, is_busy)
+    age = max(part.age_at_move for part in parts if part.moved_at == at)
+    return _ReaderMark(at, {part: part.lag.end - part.lag.records for part in parts}, age)

@@ -26,6 +26,8 @@ from sprawl.runtime.durations import duration_text
 
 _DAY: Final = 86_400.0
 _ABANDONED_SECONDS: Final = 14 * _DAY
+_OUTLOOK_SECONDS: Final = 3 * _DAY
+"""Longest countdown that the text of a verdict tells. It covers a weekend."""
 _SKIPPED_SECONDS: Final = 1800.0
 """Time for which a loss stays the verdict after the group has gone on."""
 _REPORT_SECONDS: Final = 600.0
@@ -239,8 +241,7 @@ class LossCase:
         threat = f"{end.setting} {_THREATS.get(end.setting, 'deletes unread records of')} "
         threat += f"{case.topic}-{part.lag.partition} {when}"
         if not end.is_near:
-            is_worth_saying = not case.is_moving or end.seconds < 2 * _DAY
-            outlook = f". At this pace, {threat}" if is_worth_saying else ""
+            outlook = f". At this pace, {threat}" if end.seconds < _OUTLOOK_SECONDS else ""
             return with_fields(behind, cause=behind.cause + outlook, loses_in_seconds=soonest)
         step = "handle records faster" if case.members or case.is_moving else "start its consumers"
         step += f", or raise {end.setting}"

@@ -12,6 +12,7 @@ from itertools import pairwise
 from math import inf
 from typing import Final
 
+from sprawl.contract.verdicts import VerdictKind
 from sprawl.groups.health.facts import PartitionLag
 
 STILL_SECONDS: Final = 120.0
@@ -42,6 +43,8 @@ class PartitionProgress:
         """`done` at the look before the latest one."""
         self.reported_until = 0
         """Offset behind the skipped records that were reported."""
+        self._failure: tuple[VerdictKind, int] | None = None
+        self._end_at_failure = 0
         self._note_records(now)
 
     def note(self, lag: PartitionLag, now: float) -> bool:
@@ -84,6 +87,12 @@ class PartitionProgress:
         if done is None or (self.first_record is None and start - done <= 1):
             return range(0)
         return range(max(done, self.first_record or 0), start)
+
+    def end_at_failure(self, kind: VerdictKind, offset: int) -> int:
+        """Returns the log end at the first call for this failure. Later records cannot have caused it."""
+        if self._failure != (kind, offset):
+            self._failure, self._end_at_failure = (kind, offset), self.lag.end
+        return self._end_at_failure
 
     def still_for(self, now: float) -> float:
         """Returns the seconds for which records have been seen waiting without any progress."""

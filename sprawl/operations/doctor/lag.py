@@ -13,6 +13,7 @@ from sprawl.contract.diagnosis import (
     Level,
     Subject,
 )
+from sprawl.contract.verdicts import VerdictKind
 from sprawl.operations.doctor.alerts import alerts_of
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.doctor.kinds import (
@@ -27,12 +28,16 @@ MOST_LAG: Final = 100_000
 
 
 def check_verdicts(facts: Facts) -> Iterator[Finding]:
-    """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice."""
+    """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice.
+
+    So is the step of an idle group whose topic no other group reads. One coordinator cannot know that."""
+    read = {verdict.topic for verdict in facts.verdicts if verdict.kind is not VerdictKind.IDLE}
     silenced = {alert.subject for alert in alerts_of(facts, DoctorCheck.LAG) if alert.silenced_until is not None}
     for verdict in facts.verdicts:
-        if verdict.level is not Level.OK:
+        is_unread = verdict.level is Level.OK and verdict.step is not None and verdict.topic not in read
+        if verdict.level is not Level.OK or is_unread:
             subject = Subject.group(verdict.group, verdict.topic)
-            level = Level.ADVICE if alert_subject(subject) in silenced else verdict.level
+            level = Level.ADVICE if is_unread or alert_subject(subject) in silenced else verdict.level
             kind = ProblemKind(verdict.kind, DoctorCheck.LAG, level, _PAGE)
             yield kind.about([subject], verdict.cause, verdict.step, verdict.command)
 

@@ -67,6 +67,19 @@ def test_a_hot_key_wants_no_more_members():
     assert max(scaled(app, 30)) == 2
 
 
+def test_a_steady_delay_wants_no_more_members():
+    app = Application(*[lambda now: 0.5 + now / HOUR] * 3)
+    app.join()
+    for _ in range(180):
+        for log in app.logs:
+            log.readable = log.ends[max(len(log.ends) - 18, 0)]
+        assert app.run(10).consumers_wanted is None
+
+
+def test_a_slight_overload_is_no_steady_delay():
+    assert max(scaled(Application(5.2, 5.2), 40)) == 2
+
+
 def test_one_slow_member_wants_no_more_members():
     app = Application(*[2] * 12)
     app.join(2), app.join(), app.join()

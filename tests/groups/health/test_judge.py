@@ -6,6 +6,7 @@ import re
 from dataclasses import replace
 from math import pi, sin
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -18,6 +19,7 @@ from sprawl.contract.unread import KeySample, NextRecord, OpenTransaction, Reade
 from sprawl.contract.verdicts import SuspectOffsets, Verdict, VerdictKind
 from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
+from sprawl.operations.doctor.lag import check_verdicts
 from tests.alerts.staged import holding, verdict_of
 from tests.groups.health.application import DAY, HOUR, MINUTE, Application
 
@@ -116,6 +118,7 @@ def test_one_partition_with_most_records_is_not_cured_by_consumers(share: float,
     app.logs[0].keys = KeySample("tenant-7", share)
     app.run(6 * MINUTE)
     verdict = only_cause(app, kind, since=0 if kind is VerdictKind.HOT_KEY else MINUTE)
+    assert (verdict.consumers_wanted is None, "Consumers wanted" in verdict.cause) == (False, False)
     if kind is VerdictKind.HOT_KEY:
         assert names(verdict, "81%")
         assert (verdict.key, "tenant-7" in verdict.cause) == ("tenant-7", False)
@@ -149,6 +152,43 @@ def test_more_consumers_are_advised_only_if_partitions_are_left(members: int, mo
     app.run(HOUR)
     only_cause(app, kind, since=MINUTE)
     assert len(app.warnings) == (HOUR - app.warnings[0][0]) / 10 + 1, "the warning does not come and go"
+
+
+@pytest.mark.parametrize(("speed", "suffice"), [(2, False), (7, True)])
+def test_advice_says_if_a_consumer_for_each_partition_is_too_few(speed: float, suffice: bool) -> None:
+    step = running(5, 5, 5, speed=speed).run(20 * MINUTE).step
+    assert (step.startswith("add consumers"), "faster" not in step) == (True, suffice)
+
+
+@pytest.mark.parametrize("stuck", [1, 3])
+def test_a_crash_loop_suspects_no_later_record_and_no_system_that_works(stuck: int) -> None:
+    app = Application(1, 1, 1)
+    for log in app.logs[:stuck]:
+        log.readable = 15
+    for _ in range(10):
+        member = app.join()
+        app.run(20)
+        app.leave(member)
+        assert "keeps up" not in app.run(20).cause
+    assert ("is down" in only_cause(app, VerdictKind.CRASH_LOOP).cause) is (stuck == 3)
+    assert len({verdict.causes[0].offsets for _, verdict in app.troubles if verdict.causes[0].is_guess}) == 1
+
+
+@pytest.mark.parametrize("moves", [False, True])
+def test_an_idle_group_is_told_of_its_limit_but_not_of_a_distant_loss(moves: bool) -> None:
+    app = running(1, retention=7 * DAY)
+    app.run(MINUTE)
+    app.leave(app.members[0])
+    if moves:
+        app.subscription = "refunds"
+        app.join(0)
+    assert "limit" not in app.run(5 * MINUTE).cause
+    verdict = app.run(15 * MINUTE)
+    assert names(verdict, "beyond the limit", "move" if moves else "sprawl.max.delay.ms")
+    assert (app.warnings, "soonest" in verdict.cause, verdict.loses_in_seconds is None) == ([], False, moves)
+    for others, levels in (([], [Level.ADVICE]), ([running(1).run(MINUTE)], [])):
+        findings = check_verdicts(SimpleNamespace(alerts=(), verdicts=[verdict, *others]))
+        assert [finding.level for finding in findings] == levels
 
 
 def test_one_slow_member_is_named() -> None:
