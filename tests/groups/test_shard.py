@@ -128,7 +128,8 @@ def test_an_empty_group_expires_only_with_its_last_offset_and_without_pending_me
 
     def expiry(now: Instant, most: int = 10) -> dict[str, list[GroupsRecord]]:
         found = {
-            group_id: shard.expiry_of(group_id, now, 10_000, most, MetadataImage("cluster")) for group_id in shard.group_ids()
+            group_id: shard.expiry_of(group_id, now, 10_000, most, MetadataImage("cluster"))
+            for group_id in shard.group_ids()
         }
         return {group_id: records for group_id, records in found.items() if records}
 
