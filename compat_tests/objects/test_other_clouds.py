@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
 import pytest
@@ -137,16 +138,32 @@ def test_a_broker_without_a_volume_is_killed_and_starts_again_with_all_records(u
         until(
             "a segment is uploaded", lambda: admin("tier", "verify", "--from", url, "--deep")["segments"], 60, pause=1
         )
+        until("the table has the records", lambda: rows_in(table_of(first)) >= 500, 60, pause=0.2)
         write(first.bootstrap, "orders", range(500, 1000))
         first.kill()
     with brokers.server(tmp_path / "second", settings) as second:
         assert read(second.bootstrap, "orders", 1000) == list(range(1000))
-        with urlopen(f"http://127.0.0.1:{second.http_port}/iceberg/v1/namespaces/topics/tables/orders") as answer:
-            metadata = json.load(answer)["metadata"]
+        metadata = table_of(second)
         second.kill()
     assert metadata["location"].startswith(("gs://bucket-", "abfss://bucket-"))
-    assert int(metadata["snapshots"][-1]["summary"]["total-records"]) >= 500
+    assert rows_in(metadata) >= 500
     plan = admin("cluster", "restore", "--from", url, "--data-dir", str(tmp_path / "restored"))
     assert [(row["next_offset"], row["missing"]) for row in plan["partitions"] if row["topic"] == "orders"] == [
         (1000, [])
     ]
+
+
+def table_of(server) -> dict:
+    """Returns the metadata of the table `orders`; nothing until the table exists."""
+    try:
+        with urlopen(f"http://127.0.0.1:{server.http_port}/iceberg/v1/namespaces/topics/tables/orders") as answer:
+            return json.load(answer)["metadata"]
+    except HTTPError as refusal:
+        refusal.close()
+        if refusal.code != 404:
+            raise
+        return {}
+
+
+def rows_in(metadata: dict) -> int:
+    return int(metadata["snapshots"][-1]["summary"]["total-records"]) if metadata.get("snapshots") else 0
