@@ -167,10 +167,13 @@ def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking()
         assert found.error_code == ErrorCode.COORDINATOR_NOT_AVAILABLE
         assert "sends clients on" in "".join(victim.node.faults())
         await asyncio.sleep(2)
-        await client.request(metadata, 12)
+        assert victim.node_id in [broker.node_id for broker in (await client.request(metadata, 12)).brokers]
         with pytest.raises(ClientError):
             await client.request(metadata, 12)
-        assert victim.node_id not in [broker.node_id for broker in (await ask(busy, victim, metadata, 12)).brokers]
+        with pytest.raises(ClientError):
+            await ask(busy, victim, metadata, 12)
+        await asyncio.sleep(10)
+        assert victim.node_id in [broker.node_id for broker in (await ask(busy, victim, metadata, 12)).brokers]
         busy.cluster.world.links.heal()
         await busy.until(busy.is_whole, 30)
         await asyncio.sleep(1)

@@ -80,7 +80,6 @@ class Load:
             "linger.ms": 0,
             "message.timeout.ms": 120_000,
             "topic.metadata.refresh.interval.ms": 1000,
-            "metadata.recovery.rebootstrap.trigger.ms": 15_000,  # the default is longer than a test
         })  # fmt: skip
         number = 0
         while not self._stop.is_set():

@@ -127,8 +127,6 @@ class MetadataHandlers(ApiHandlers):
             ]
             count = len(topics)
         image, shown = view.image, view.routes.shown
-        if view.isolation.hides_from(context) and len(shown) > 1:
-            shown = {id_: at for id_, at in shown.items() if id_ != self._quorum.node_id}
         answer = MetadataResponse(
             brokers=[
                 MetadataResponseBroker(node_id=id_, host=at.host, port=at.port, rack=view.routes.rack_of(id_, image))

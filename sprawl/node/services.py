@@ -151,7 +151,8 @@ class Services(NodeParts):
             for key, handler in routes_with(True).items():
                 routes[key] = _by_listener(any_node_listeners, handler, routes[key])
         tunnels = Tunnels(self.forwarder(any_node=True), routes_with, any_node_listeners)
-        routes[ApiKey.API_VERSIONS] = partial(tunnels.api_versions, routes[ApiKey.API_VERSIONS])
+        api_versions = partial(tunnels.api_versions, routes[ApiKey.API_VERSIONS])
+        routes[ApiKey.API_VERSIONS] = partial(self.metadata.endpoints.isolation.admit, api_versions)
         missing = APIS.keys() - routes.keys() - {declared.key for _, declared in LoginHandlers.apis()}
         assert not missing, f"no feature has handlers for {missing}"
         return routes

@@ -5,8 +5,11 @@ all other nodes, because their connection is open and idle. So the node
 
 1. names no leader for the partitions that it doubts;
 2. closes the connection of a client that keeps asking;
-3. leaves itself out of that client's brokers for some seconds, if it serves no partition, because librdkafka connects
+3. refuses that client's new connections for some seconds, if it serves no partition, because librdkafka connects
    again at once.
+
+The node stays in its own list of brokers, because it may be the only survivor. librdkafka forgets a broker that the
+list lacks, and may then try the dead ones for ever.
 """
 
 from __future__ import annotations
@@ -18,13 +21,14 @@ from uuid import UUID
 
 from sprawl.quorum.image import TopicIdPartition, TopicImage
 from sprawl.quorum.records import NO_LEADER
-from sprawl.wire.dispatch import Hangup, RequestContext
-from sprawl_protocol.message import Response
+from sprawl.wire.dispatch import Handler, Hangup, Outcome, RequestContext
+from sprawl_protocol.message import Request, Response
 
 R = TypeVar("R", bound=Response)
 _ASKING_SECONDS: Final = 2.0
 """Time for which a connection gets the answers of an isolated node. A tool's single question needs less."""
 _AWAY_SECONDS: Final = 10.0
+_ASK_ANOTHER_NODE: Final = "this node is isolated, so the client must ask another one"
 _OWN_TOOL: Final = "sprawl-admin"
 """Client id of operators, who ask an isolated node on purpose."""
 
@@ -40,7 +44,7 @@ class Isolation:
         self.unreachable: dict[int, float] = {}
         """Brokers that do not answer this node's probes, each with the time of the first failure."""
         self._sent_on: dict[tuple[str, str], float] = {}
-        """Hosts and ids of clients, each with the time until which this node hides from it. The earliest first."""
+        """Hosts and ids of clients, each with the time until which this node refuses it. The earliest first."""
         self._subscribers: list[Callable[[UUID, int], None]] = []
 
     def on_doubt(self, subscriber: Callable[[UUID, int], None]) -> None:
@@ -55,10 +59,13 @@ class Isolation:
         """Returns the leader to which clients should go; NO_LEADER if this node knows none."""
         return NO_LEADER if self.doubted and (topic.id, index) in self.doubted else topic.partitions[index].leader
 
-    def hides_from(self, context: RequestContext) -> bool:
-        """Returns True if this node leaves itself out of the client's brokers."""
-        now = asyncio.get_running_loop().time()
-        return self.serves_nothing and now < self._sent_on.get((context.client_host, context.client_id), now)
+    def admit(self, handler: Handler, context: RequestContext, request: Request) -> Outcome:
+        """Lets `handler` answer the first request of a connection. Raises `Hangup` for a client that was sent on."""
+        if self.serves_nothing and context.peer is None:
+            now = asyncio.get_running_loop().time()
+            if now < self._sent_on.get((context.client_host, context.client_id), now):
+                raise Hangup(_ASK_ANOTHER_NODE)
+        return handler(context, request)
 
     def send_on(self, context: RequestContext, answer: R) -> R:
         """Returns the answer to a client that looks for a leader or a coordinator.
@@ -73,11 +80,11 @@ class Isolation:
         elif connection.sent_on_at is None:
             connection.sent_on_at = now + _ASKING_SECONDS
         elif now >= connection.sent_on_at:
-            self._hide(context.client_host, context.client_id, now)
-            raise Hangup("this node is isolated, so the client must ask another one", answer)
+            self._keep_away(context.client_host, context.client_id, now)
+            raise Hangup(_ASK_ANOTHER_NODE, answer)
         return answer
 
-    def _hide(self, host: str, client_id: str, now: float) -> None:
+    def _keep_away(self, host: str, client_id: str, now: float) -> None:
         sent_on = self._sent_on
         while sent_on and sent_on[earliest := next(iter(sent_on))] <= now:
             del sent_on[earliest]
