@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections import Counter, defaultdict
 from collections.abc import Callable, Mapping, Sequence, Set
 from contextlib import suppress
@@ -33,6 +34,8 @@ from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.reserved_names import TABLE_GROUP
 from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger(__name__)
 
 _GROUPS_PER_TURN: Final = 20
 _HISTORIES_PER_WRITE: Final = 20
@@ -161,9 +164,11 @@ class GroupHealth:
                 if judge.history.topics and judge.history != shard.history(name):
                     changed[shard].append(HistoryRecord(name, judge.history))
         for shard, records in changed.items():
-            with suppress(ApiError):
+            try:
                 for first in range(0, len(records), _HISTORIES_PER_WRITE):
                     shard.store_histories(records[first : first + _HISTORIES_PER_WRITE])
+            except ApiError as refusal:
+                log.debug("the histories of %d groups are not stored, retrying: %s", len(records), refusal)
 
     def _overloaded_leaders(self, topic: str, lags: Sequence[PartitionLag]) -> list[int]:
         known = self._image().topics.get(topic)

@@ -80,7 +80,7 @@ class TopicReaders:
         awaited = () if WAIT_BYTES in stricter else split_list(wanted.get(WAIT_GROUPS, ""))
         note = f"; but the topic waits for this group, up to {WAIT_BYTES}"
         return [
-            UnreadWarning(warning.group, warning.records, warning.message + note * (warning.group in awaited))
+            UnreadWarning(warning.group, warning.records, warning.message + (note if warning.group in awaited else ""))
             for warning in warnings
         ]
 

@@ -32,7 +32,6 @@ from sprawl.groups.health.progress import STILL_SECONDS, PartitionProgress, Read
 from sprawl.groups.health.symptom import FAULTS, TopicSymptom
 from sprawl.runtime.durations import duration_text
 
-_WARNING, _ADVICE, _OK = Level.WARNING, Level.ADVICE, Level.OK
 _LOOK_SECONDS: Final = 15.0
 """Time by which a look may notice a commit later than it happened."""
 REPEATED: Final = 3
@@ -151,7 +150,7 @@ class TopicCase:
         if causes:
             self._causes = tuple(causes)
             self._symptom.had_fault |= any(cause.kind in _NO_RHYTHM for cause in causes)
-            verdict = self._explained(_WARNING if is_loss else _ADVICE)
+            verdict = self._explained(Level.WARNING if is_loss else Level.ADVICE)
         else:
             verdict = self._unexplained(is_late)
         if is_late:
@@ -161,10 +160,10 @@ class TopicCase:
                 verdict.step or f"read the consumers' logs, or raise {MAX_DELAY} of the group if the delay is intended"
             )
             return with_fields(
-                verdict, level=_WARNING, cause=f"{verdict.cause}. Its limit is {limit} ({origin})", step=step
+                verdict, level=Level.WARNING, cause=f"{verdict.cause}. Its limit is {limit} ({origin})", step=step
             )
         unanswered = self.facts.unanswered.get(self.topic)
-        if unanswered and verdict.level is not _WARNING:
+        if unanswered and verdict.level is not Level.WARNING:
             cause = f"has an unknown lag in {unanswered} partitions of {self.topic}: their leaders do not answer"
             return self.says(VerdictKind.UNKNOWN, Level.UNKNOWN, cause, "check the brokers")
         return verdict
@@ -179,28 +178,34 @@ class TopicCase:
 
     def _unexplained(self, is_late: bool) -> Verdict:
         if not self.behind and not self.is_retired and self._symptom.history.waits_since_ms is not None:
-            return self.says(VerdictKind.UNKNOWN, _OK, f"was behind in {self.topic}, and its delay is not known yet")
+            return self.says(
+                VerdictKind.UNKNOWN, Level.OK, f"was behind in {self.topic}, and its delay is not known yet"
+            )
         if not self.members and not self.is_moving and not is_late:
             return self._idle()
         is_absent = not self.members and not self.facts.chooses_partitions
-        kept_up = f"kept up with {self.topic} at its latest commit" + ", but has no consumer there now" * is_absent
+        kept_up = f"kept up with {self.topic} at its latest commit"
+        if is_absent:
+            kept_up += ", but has no consumer there now"
         if not self.behind:
             if self._has_no_position():
                 cause = f"has committed no offset in {self.topic}, and no fetch was seen: its progress is unknown"
-                return self.says(VerdictKind.UNKNOWN, _OK, cause)
-            return self.says(VerdictKind.WELL, _OK, kept_up if is_absent else f"keeps up with {self.topic}")
+                return self.says(VerdictKind.UNKNOWN, Level.OK, cause)
+            return self.says(VerdictKind.WELL, Level.OK, kept_up if is_absent else f"keeps up with {self.topic}")
         if not is_late and self.is_moving and all(self._waits_for_commit(part) for part in self.behind):
-            return self.says(VerdictKind.WELL, _OK, kept_up)
+            return self.says(VerdictKind.WELL, Level.OK, kept_up)
         if self.rates is not None and self._is_catching_up():
             seconds = self._records / (self.rates.total_read - self.rates.total_arrived)
             cause = f"catches up with {self.topic}, and is done in about {duration_text(seconds)}: {self._backlog()}"
-            return with_fields(self.says(VerdictKind.CATCHING_UP, _OK, cause), done_in_seconds=seconds)
-        return self.says(VerdictKind.UNKNOWN, _OK, f"is behind in {self.topic}, for no known cause: {self._backlog()}")
+            return with_fields(self.says(VerdictKind.CATCHING_UP, Level.OK, cause), done_in_seconds=seconds)
+        return self.says(
+            VerdictKind.UNKNOWN, Level.OK, f"is behind in {self.topic}, for no known cause: {self._backlog()}"
+        )
 
     def _idle(self) -> Verdict:
         cause = f"has moved from {self.topic} to other topics" if self.has_moved else f"does not read {self.topic} now"
         if not self.behind:
-            return self.says(VerdictKind.IDLE, _OK, cause)
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
         cause += f": {self._backlog()}"
         limit, step = self._symptom.limit(self.facts), None
         if limit is not None and self._symptom.delay > limit:
@@ -211,7 +216,7 @@ class TopicCase:
                 cause += f"a group that ran briefly or never warns only with a {MAX_DELAY} of its own"
             if any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
                 step = f"records still arrive: if the group needs them, start a consumer of {self.topic}"
-        return self.says(VerdictKind.IDLE, _OK, cause, step)
+        return self.says(VerdictKind.IDLE, Level.OK, cause, step)
 
     def _has_no_position(self) -> bool:
         return bool(self.members and self._records) and all(part.done is None for part in self.partitions)
@@ -308,7 +313,7 @@ class TopicCase:
         """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""
         suspects = []
         for part in parts[:_MOST_SUSPECTS]:
-            first = self._repeated_offset(part) or part.lag.end - part.lag.records
+            first = self._repeated_offset(part) or part.lag.next_offset
             last = max(min(first + _SUSPECT_RECORDS, part.end_at_failure(kind, first)) - 1, first)
             suspects.append(SuspectOffsets(part.lag.partition, first, last))
         return tuple(sorted(suspects, key=lambda offsets: offsets.partition))
@@ -344,7 +349,7 @@ class TopicCase:
         return self._guess_at_records(VerdictKind.RETRYING, f"fetches {places} again and again", parts)
 
     def _waits_for_transaction(self, part: PartitionProgress) -> bool:
-        unread, offset = part.lag.unread, part.lag.end - part.lag.records
+        unread, offset = part.lag.unread, part.lag.next_offset
         if unread is None or unread.open_producer is None or not 0 <= unread.stable - offset <= NEAR_OFFSETS:
             return False
         if not self.members and not (self.facts.chooses_partitions and self.idle_seconds() < 3600):
@@ -452,7 +457,7 @@ class TopicCase:
         owner = self._owners().get(lag.partition)
         cause = (
             f"makes no progress in {some_names([self._name(part) for part in parts])}, but does elsewhere: "
-            f"offset {lag.end - lag.records} has waited for {duration_text(lag.seconds or 0.0)}"
+            f"offset {lag.next_offset} has waited for {duration_text(lag.seconds or 0.0)}"
         )
         if not self.members:
             return VerdictCause(kind, cause, "restart the consumer that has assigned this partition to itself")

@@ -184,4 +184,4 @@ def _reader_marks(facts: GroupFacts, cases: Sequence[TopicCase]) -> Iterator[tup
 def _mark(parts: Sequence[PartitionProgress]) -> _ReaderMark:
     at = max(part.moved_at for part in parts)
     age = max(part.age_at_move for part in parts if part.moved_at == at)
-    return _ReaderMark(at, {part: part.lag.end - part.lag.records for part in parts}, age)
+    return _ReaderMark(at, {part: part.lag.next_offset for part in parts}, age)

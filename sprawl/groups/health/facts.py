@@ -45,6 +45,10 @@ class PartitionLag(Struct, frozen=True, gc=False):
     is_fetched: bool = False
     """True if `committed` is the fetch position of a group that does not commit."""
 
+    @property
+    def next_offset(self) -> int:
+        return self.end - self.records
+
 
 @dataclass(frozen=True, slots=True)
 class MemberFacts:

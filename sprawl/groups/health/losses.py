@@ -93,7 +93,9 @@ class LossCase:
         )
         if not cures:
             return verdict
-        command = cures[0].command(case.group) + " --yes" * (cures[0].kind == CureKind.KEEP)  # `keep` moves no offset
+        command = cures[0].command(case.group)
+        if cures[0].kind == CureKind.KEEP:  # moves no offset
+            command += " --yes"
         return with_fields(verdict, command=command, cures=(*cures, *verdict.cures))
 
     def _keeping(self, part: PartitionProgress) -> tuple[Cure, ...]:
@@ -146,7 +148,7 @@ class LossCase:
 
     def _note_tombstones(self) -> None:
         missed = [
-            self._loss(part, part.lag.end - part.lag.records, span.last_offset, LossReason.COMPACTED)
+            self._loss(part, part.lag.next_offset, span.last_offset, LossReason.COMPACTED)
             for part in self._case.behind
             for span in self._needed_tombstones(part)
             if span.is_removed
@@ -265,7 +267,7 @@ class LossCase:
             return
         read, arrived = case.rates.read.get(lag.partition, 0.0), case.rates.arrived.get(lag.partition, 0.0)
         for end, until in self._deletions(part) if read < arrived else ():
-            is_overtaken = until - (lag.end - lag.records) > read * end.seconds
+            is_overtaken = until - lag.next_offset > read * end.seconds
             yield end if is_overtaken else dataclasses.replace(end, seconds=end.seconds / (1 - read / arrived))
 
     def _deletions(self, part: PartitionProgress) -> Iterator[tuple[Countdown, int]]:

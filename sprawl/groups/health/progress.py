@@ -155,7 +155,7 @@ class TopicProgress:
             self._marks.clear()
             self.growing_since = None
         if moved and (not self._marks or now - self._marks[-1].at >= _MARK_SECONDS):
-            places = {lag.partition: (lag.end - lag.records, lag.end) for lag in lags}
+            places = {lag.partition: (lag.next_offset, lag.end) for lag in lags}
             age = max(progress.age_at_move for progress in moved)
             self._mark(ProgressMark(now, age, sum(lag.seconds or 0.0 for lag in lags), places))
 
