@@ -115,7 +115,13 @@ def connection_to(where: Target, address: str, timeout: float) -> http.client.HT
 async def address_at(session: Session, broker: int) -> str | None:
     """Returns the HTTP address of a broker; None if it has none, or one only for its own machine, which is not this
     one. Raises `ClusterRefusedError`."""
-    address = await setting_of(session, "broker", broker, _LISTENER)
+    try:
+        address = await setting_of(session, "broker", broker, _LISTENER)
+    except ClusterRefusedError as refusal:
+        if refusal.exit_code != DENIED:
+            raise
+        reason = "finding a node's HTTP address needs DESCRIBE_CONFIGS on the cluster: name it with --http HOST:PORT"
+        raise ClusterRefusedError(f"{refusal.code.name}: {reason}", DENIED, code=refusal.code) from refusal
     if not address:
         return None
     broker_host, _ = await session.address(broker)

@@ -222,31 +222,22 @@ class Session:
         return await self.http("GET", "/v1/load", answer=list[LoadRow])
 
     async def backup(self) -> ClusterBackup | None:
-        """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
-        if await self._http_address(None) is None:
-            return None
-        try:
-            return await self.http("GET", "/v1/backup", answer=ClusterBackup)
-        except OlderNodeError:
-            return None
+        return await self._get_if_served("/v1/backup", ClusterBackup)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
-        """Returns none without HTTP, or from an earlier release. Raises `ClusterRefusedError`."""
-        if await self._http_address(None) is None:
-            return []
-        try:
-            return await self.http("GET", "/v1/traffic-drops", answer=list[TrafficDrop])
-        except OlderNodeError:
-            return []
+        return await self._get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []
 
     async def verdicts(self, group: str | None = None) -> list[Verdict] | None:
+        seconds = None if group is None else min(self._timeout, _VERDICT_SECONDS)
+        query = "" if group is None else f"?{urlencode({'group': group})}"
+        return await self._get_if_served(f"/v1/verdicts{query}", list[Verdict], seconds)
+
+    async def _get_if_served(self, path: str, answer: type[A], seconds: float | None = None) -> A | None:
         """Returns None if no broker serves HTTP, or all are of an earlier release. Raises `ClusterRefusedError`."""
         if await self._http_address(None) is None:
             return None
-        seconds = None if group is None else min(self._timeout, _VERDICT_SECONDS)
-        query = "" if group is None else f"?{urlencode({'group': group})}"
         try:
-            return await self.http("GET", f"/v1/verdicts{query}", timeout=seconds, answer=list[Verdict])
+            return await self.http("GET", path, timeout=seconds, answer=answer)
         except OlderNodeError:
             return None
 

@@ -89,6 +89,17 @@ def test_a_healthy_cluster_has_every_check_passed() -> None:
     ]
 
 
+def test_a_voter_that_has_just_died_puts_the_quorum_at_risk() -> None:
+    findings = {finding.check: finding for finding in diagnose(replace(WELL, active=(1, 2), fenced=(3,)))}
+    assert findings["controller"].kind == "voters-behind"
+    assert findings["controller"].caused_by == (findings["brokers"].id,)
+
+
+def test_wording_names_the_broker_that_a_passed_check_has_not_seen() -> None:
+    findings = {finding.check: finding for finding in diagnose(replace(WELL, fenced=(4,)))}
+    assert findings["alerts"].cause.endswith("not checked: broker 4")
+
+
 LATE = VoterLag(2, 60_000)
 
 
@@ -312,9 +323,9 @@ def test_a_broker_that_does_not_answer_explains_what_is_unknown() -> None:
     facts = replace(WELL, silent=(2,), unknown={DoctorCheck.DISK: "broker 2: no answer", "lag": "broker 2: no answer"})
     critical, *others = diagnose(facts)
     assert (critical.check, critical.subject, critical.level) == ("brokers", "2", Level.CRITICAL)
-    assert [finding.caused_by for finding in others[:2]] == [(critical.id,)] * 2
+    assert [finding.caused_by for finding in others[:3]] == [(critical.id,)] * 3
     (incident,) = incidents_of(diagnose(facts), [])
-    assert [finding.check for finding in incident.explained] == ["disk", "lag"]
+    assert [finding.check for finding in incident.explained] == ["controller", "disk", "lag"]
     assert len(incidents_of(diagnose(replace(facts, denied={"disk"})))) == 2
 
 
@@ -336,13 +347,14 @@ def test_a_new_cluster_of_three_is_well_by_the_strictest_measure(monkeypatch: py
 
 
 def test_a_terminal_shows_an_effect_once_below_its_cause(capsys: pytest.CaptureFixture[str]) -> None:
-    broker, thin, *_ = findings = diagnose(replace(WELL, fenced=(3,), placed=(placed(away=1),)))
+    broker, thin, voter, *_ = findings = diagnose(replace(WELL, fenced=(3,), placed=(placed(away=1),)))
     _show(findings)
     paragraph, rest = capsys.readouterr().out.split("\n\n")
     assert paragraph.splitlines() == [
         "critical: broker 3",
         f"  {broker.cause}",
         f"  - {thin.cause} (t-0)",
+        f"  - {voter.cause} (broker 3)",
         f"  next: {broker.remedy}",
         "  page: docs/operations.md#a-node-died",
     ]

@@ -12,7 +12,7 @@ from socket import socket
 from typing import Any, cast
 
 import pytest
-from typer.testing import CliRunner
+from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.session import Session, Target, run
@@ -144,6 +144,28 @@ def test_a_dead_broker_is_silent_and_the_others_are_not(cluster: Cluster) -> Non
     cluster.node(3).kill()
     assert run(where, silent) == [3]
     assert run(where, lambda session: session._is_gone(3))
+
+
+def test_a_description_says_which_offsets_it_lacks() -> None:
+    with Cluster(2, in_memory=True, timeout=120) as running:
+        running.create_topic("orders", partitions=2, replication_factor=1)
+        (lost,) = [row["id"] for row in ask(running, "topic describe orders")["partitions"] if row["leader"] == 2]
+        running.node(2).kill()
+        done = CliRunner().invoke(cli.app, ["topic", "describe", "orders", "-b", running.bootstrap_servers])
+        assert f"no leader tells the offsets of partition {lost};" in done.stderr
+
+
+def test_a_user_with_few_rights_learns_which_ones_a_command_needs() -> None:
+    with Cluster(1, SETTINGS, in_memory=True, timeout=120) as running:
+
+        def command(words: str) -> Result:
+            return CliRunner().invoke(cli.app, [*words.split(), "-b", running.bootstrap_servers, "--timeout", "60"])
+
+        assert command("acl create User:admin all --cluster").exit_code == 0
+        assert "--http HOST:PORT" in " ".join(command("alert list").stderr.split())
+        steps = {finding["check"]: finding["step"] for finding in json.loads(command("cluster doctor").stdout)}
+        assert "DESCRIBE_CONFIGS" in steps["alerts"]
+        assert steps["clocks"] == steps["controller"]
 
 
 def test_no_tunnel_opens_before_the_login() -> None:

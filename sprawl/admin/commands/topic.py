@@ -32,6 +32,7 @@ from sprawl.admin.times import age_text, lasted, utc
 from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
 from sprawl.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
+from sprawl.contract.diagnosis import some_names
 from sprawl.contract.topics import NamedTopic, NewTopic
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
@@ -125,6 +126,10 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
     """
     topic = run(where, lambda session: full_description(session, name))
     show(topic, output, topic.partitions)
+    if unknown := [str(row.id) for row in topic.partitions if row.start is None or row.end is None]:
+        typer.echo(
+            f"no leader tells the offsets of partition {some_names(unknown)}; `cluster doctor` says why", err=True
+        )
 
 
 @app.command("delete")

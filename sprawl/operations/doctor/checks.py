@@ -17,6 +17,7 @@ from sprawl.operations.doctor.controller import check_clock, check_quorum
 from sprawl.operations.doctor.disks import check_disks
 from sprawl.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.operations.doctor.kinds import (
+    brokers_named,
     passed,
     unchecked,
 )
@@ -31,6 +32,8 @@ RESTART_CHECKS: Final = (DoctorCheck.BROKERS, DoctorCheck.OFFLINE, DoctorCheck.U
 """Checks that tell whether another node may be restarted."""
 NOT_QUICK: Final = (DoctorCheck.DAMAGE, DoctorCheck.DISK, DoctorCheck.LAG, DoctorCheck.LOAD)
 """Checks that a quick examination leaves out. With 10,000 partitions they take a second."""
+_OF_EACH_BROKER: Final = (DoctorCheck.ALERTS, DoctorCheck.DISK, DoctorCheck.LOAD)
+_RIGHTS: Final = "DESCRIBE and DESCRIBE_CONFIGS on the cluster and all topics, and DESCRIBE on all groups"
 
 
 def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
@@ -56,17 +59,24 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
     findings += list(check_alerts(facts, findings))
     findings += [_unknown(facts, check, reason) for check, reason in facts.unknown.items()]
     judged = {*facts.skipped, DoctorCheck.BACKUP, *(finding.check for finding in findings)}
-    findings += [passed(check).about([], "nothing found") for check in CHECKS if check not in judged]
+    findings += [passed(check).about([], _nothing_found(facts, check)) for check in CHECKS if check not in judged]
     findings.sort(key=lambda finding: (finding.level.rank, CHECKS.index(finding.check), finding.subject))
     if facts.controller == NO_CONTROLLER:  # no other step works without one
         findings.sort(key=lambda finding: finding.check is not DoctorCheck.CONTROLLER)
     return findings
 
 
+def _nothing_found(facts: Facts, check: DoctorCheck) -> str:
+    if facts.fenced and check in _OF_EACH_BROKER:
+        return f"nothing found on the active brokers; not checked: {brokers_named(facts.fenced)}"
+    return "nothing found"
+
+
 def _unknown(facts: Facts, check: DoctorCheck, reason: str) -> Finding:
     kind = unchecked(check)
     if check in facts.denied:
-        return kind.about([], reason, "retry as a user with DESCRIBE on the cluster, its topics and its groups")
+        rights = "READ on all topics" if check is DoctorCheck.DAMAGE else _RIGHTS
+        return kind.about([], reason, f"retry as a user with {rights}")
     if facts.silent:
         step, caused_by = bring_back(facts, facts.silent)
         return kind.about([], reason, f"{step}, and check again", caused_by=caused_by)

@@ -128,7 +128,9 @@ async def facts_of(
         DoctorCheck.CONTROLLER, _quorum(cluster, {*silent, *fenced}), (None, (), None)
     )
     if skew is None:
-        unknown[DoctorCheck.CLOCKS] = "the controller does not tell its time"
+        unknown[DoctorCheck.CLOCKS] = unknown.get(DoctorCheck.CONTROLLER, "the controller does not tell its time")
+        if DoctorCheck.CONTROLLER in denied:
+            denied.add(DoctorCheck.CLOCKS)
     alerts = await attempt(DoctorCheck.ALERTS, cluster.alerts(), ())
     loads = None if quick or alerts is None else await attempt(DoctorCheck.LOAD, cluster.loads(), ())
     backup = None if quick or alerts is None else await attempt(DoctorCheck.BACKUP, cluster.backup(), None)

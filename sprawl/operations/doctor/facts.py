@@ -93,7 +93,9 @@ class Facts:
 
     @property
     def late_voters(self) -> list[int]:
-        return [voter.node for voter in self.voters if (voter.behind_ms or 0) > _CURRENT_MS]
+        """Returns the voters that are behind or away. One that has just died is not behind yet."""
+        away = self.away_voters
+        return [voter.node for voter in self.voters if (voter.behind_ms or 0) > _CURRENT_MS or voter.node in away]
 
     @property
     def lacks_majority(self) -> bool:
