@@ -40,7 +40,7 @@ from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.seeking import Aim, plan_seek, seek, targets
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Operation, topic
+from sprawl.security.access import may_see_topic
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -173,7 +173,7 @@ class GroupRoutes(HttpRoutes):
         rows = []
         async for topic_id, partition, offset in in_turns(saved):
             known = cluster.services.image().topics_by_id.get(topic_id)
-            if known and cluster.authorizer.authorize(call.caller, Operation.DESCRIBE, topic(known.name), quiet=True):
+            if known and may_see_topic(cluster.authorizer, call.caller, known.name):
                 rows.append(OffsetBeforeSeek(known.name, partition, None if offset < 0 else offset))
         return sorted(rows, key=lambda row: (row.topic, row.partition))
 

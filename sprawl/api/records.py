@@ -146,7 +146,9 @@ class RecordRoutes(HttpRoutes):
         in_thread = self._cluster.runtime.in_thread
         places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
         quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
-        source = LetterSource(cluster, partial(RecordReader, quota=quota, in_thread=in_thread), _REDRIVE_BYTES)
+        source = LetterSource(
+            cluster, partial(RecordReader, mask=None, quota=quota, in_thread=in_thread), _REDRIVE_BYTES
+        )
         returns = await plan_redrive(source, await source.letters_at(topic, places))
         await redrive(cluster, returns, in_thread)
         return [planned.row(with_reason=False) for planned in returns]  # reasons may quote masked fields

@@ -17,7 +17,7 @@ from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.schemas.errors import RegistryError
-from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, topic
+from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, may_see_topic, topic
 from sprawl.sql.topic_names import topic_named
 from sprawl.sql.topic_report import QueriedTopic
 
@@ -97,7 +97,7 @@ class CallersTopics:
         )
 
     def _may_see(self, name: str) -> bool:
-        return self._services.metadata.authorizer.authorize(self._caller, Operation.DESCRIBE, topic(name), quiet=True)
+        return may_see_topic(self._services.metadata.authorizer, self._caller, name)
 
     def settings(self, name: str) -> TopicConfig:
         """Returns the settings of a topic that the caller may read. Raises `ApiError`."""

@@ -20,7 +20,7 @@ from sprawl.security.access import (
     check_access,
     check_topics_visible,
     group,
-    topic,
+    may_see_topic,
 )
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
@@ -68,7 +68,7 @@ class ConsumerGroupHandlers(ApiHandlers):
             answer = await self._coordinator.consumer_heartbeat(
                 request.group_id,
                 beat,
-                lambda name: self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True),
+                lambda name: may_see_topic(self._authorizer, context, name),
             )
         except ApiError as refusal:
             self._coordinator.activity.journal.member_refused(context, request.group_id, refusal.code)

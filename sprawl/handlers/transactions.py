@@ -26,7 +26,16 @@ from sprawl.partitions.waiting import Commit
 from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic, transaction
+from sprawl.security.access import (
+    CLUSTER,
+    Authorizer,
+    Operation,
+    check_access,
+    group,
+    may_see_topic,
+    topic,
+    transaction,
+)
 from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionFilter, unknown_states
 from sprawl.transactions.markers import MarkerFence
@@ -256,7 +265,7 @@ class TransactionHandlers(ApiHandlers):
             topics=[
                 TopicPartition(topic=name, partitions=indexes)
                 for name, indexes in topics.items()
-                if self._authorizer.authorize(context, Operation.DESCRIBE, topic(name), quiet=True)
+                if may_see_topic(self._authorizer, context, name)
             ],
         )
 

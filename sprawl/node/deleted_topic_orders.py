@@ -61,7 +61,7 @@ from sprawl.quorum.undeletion import (
 )
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, topic
+from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic, topic
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -232,7 +232,7 @@ class DeletedTopicOrders:
         return matches[0]
 
     def _sees(self, requester: Requester, deleted: DeletedTopic) -> bool:
-        return self._authorizer.authorize(requester, Operation.DESCRIBE, topic(deleted.name), quiet=True)
+        return may_see_topic(self._authorizer, requester, deleted.name)
 
     async def _ask_nodes(self, image: MetadataImage, topic_id: UUID | None) -> dict[int, dict[UUID, list[KeptLog]]]:
         """Returns the kept logs by node and topic, without nodes that did not answer."""

@@ -14,7 +14,17 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.reporting.alerts import AlertState
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import CLUSTER, Operation, Requester, Resource, check_access, group, topic, transaction
+from sprawl.security.access import (
+    CLUSTER,
+    Operation,
+    Requester,
+    Resource,
+    check_access,
+    group,
+    may_see_topic,
+    topic,
+    transaction,
+)
 
 
 class DiagnosisFeature(NodeFeature):
@@ -36,7 +46,7 @@ class DiagnosisFeature(NodeFeature):
         return [
             drop
             async for drop in in_turns(self.traffic_drops)
-            if self._authorizer.authorize(requester, Operation.DESCRIBE, topic(drop.topic), quiet=True)
+            if may_see_topic(self._authorizer, requester, drop.topic)
         ]
 
     async def _member_changes(self, requester: Requester, query: OneGroup) -> list[GroupMemberChange]:

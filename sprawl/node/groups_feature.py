@@ -40,7 +40,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Operation, Requester, check_access, group
+from sprawl.security.access import Operation, Requester, check_access, group, may_see_topic
 from sprawl.share.settings import ResetPoint
 
 _NODE_SECONDS: Final = 5.0
@@ -97,6 +97,7 @@ class GroupsFeature(NodeFeature):
         return [
             CommitTime(topic, partition, commit.committed_ms)
             async for topic in in_turns(offsets.topics())
+            if may_see_topic(self._metadata.authorizer, requester, topic)
             for partition in offsets.partitions(topic)
             if (commit := offsets.get(topic, partition)) is not None
         ]

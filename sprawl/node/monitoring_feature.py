@@ -24,7 +24,7 @@ from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.node.unread_queries import UnreadQueries
 from sprawl.quorum.image import ConfigKind
 from sprawl.reporting.history import Counts, NodeHistory
-from sprawl.security.access import CLUSTER, Operation, Requester, check_access, group, topic
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access, group, may_see_topic, topic
 
 
 class MonitoringFeature(NodeFeature):
@@ -84,7 +84,9 @@ class MonitoringFeature(NodeFeature):
 
     async def _lag_seconds(self, requester: Requester, query: OneGroup) -> list[tuple[str, int, float]]:
         check_access(self._authorizer, requester, Operation.DESCRIBE, group(query.group))
-        return [(*place, seconds) for place, seconds in self.history.lag_seconds.get(query.group, {}).items()]
+        ages = self.history.lag_seconds.get(query.group, {})
+        visible = {name for name in {name for name, _ in ages} if may_see_topic(self._authorizer, requester, name)}
+        return [(name, index, seconds) for (name, index), seconds in ages.items() if name in visible]
 
     def handlers(self) -> Iterable[ApiHandlers]:
         return (TelemetryHandlers(self.client_telemetry),)

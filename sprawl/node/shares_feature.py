@@ -29,7 +29,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.key_promises import KeyPromises
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.security.access import Operation, Requester, check_access, group, topic
+from sprawl.security.access import Operation, Requester, check_access, group, may_see_topic, topic
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.receipt_handler import ReceiptHandler
 from sprawl.share.settings import TOPIC, ShareSettings, ShareStateSettings
@@ -97,7 +97,7 @@ class SharesFeature(NodeFeature):
                 [DeliveryCount(count, records) for count, records in summary.by_count.items()],
             )
             for group_id, topic_name, index, summary in self.partitions.summaries()
-            if group_id == query.group
+            if group_id == query.group and may_see_topic(self._access, requester, topic_name)
         ]
 
     async def _waiting(self, requester: Requester, query: WaitingQuery) -> list[WaitingRecord]:

@@ -152,13 +152,18 @@ async def read_letters(
     return sorted(letters, key=lambda letter: (letter.part, letter.record.offset))
 
 
+def _tool_reader(topic: str) -> RecordReader:
+    """Returns the reader of a command, whose fetches the broker has already checked and charged."""
+    return RecordReader(topic, mask=None, quota=None, largest=ANY_SIZE)
+
+
 class LetterSource:
     """Reads single letters and their originals, which all stay in memory until they are written."""
 
     def __init__(
         self,
         cluster: ClusterQueries,
-        reader_of: Callable[[str], RecordReader] = partial(RecordReader, largest=ANY_SIZE),  # noqa: B008
+        reader_of: Callable[[str], RecordReader] = _tool_reader,
         most_bytes: float = math.inf,
     ) -> None:
         """`reader_of` returns a reader without a mask, because records go back unchanged."""

@@ -41,7 +41,9 @@ class RecordSchemas:
 
     def reader(self, topic: str) -> RecordReader:
         """Returns the reader of a command, which has no limits."""
-        return RecordReader(topic, self.compiled, in_thread=self._runtime.in_thread, largest=ANY_SIZE)
+        return RecordReader(
+            topic, self.compiled, mask=None, quota=None, in_thread=self._runtime.in_thread, largest=ANY_SIZE
+        )
 
     async def newest(self, place: TopicPart) -> tuple[str, Schema, dict[str, str]] | None:
         """Returns the subject, its schema and those that it refers to; None if the registry does not tell them."""

@@ -68,6 +68,10 @@ class Service(Protocol):
         """Returns a page for errors, too."""
 
 
+def serve_to_all(path: str, headers: Mapping[str, str]) -> None:
+    """Refuses no page."""
+
+
 class StatusServer:
     """Listens from `start` to `stop`. Creating a page must not block."""
 
@@ -77,10 +81,12 @@ class StatusServer:
         pages: Pages,
         service: Service | None = None,
         tls: ssl.SSLContext | None = None,
-        refuse_page: Callable[[str, Mapping[str, str]], HttpPage | None] = lambda path, headers: None,
+        *,
+        refuse_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
     ) -> None:
         """`refuse_page` returns the refusal of a request for a page, or None to serve the page."""
-        self.refuse_page = refuse_page
+        assert refuse_page is not None or not pages, "a server with pages must say who may read them"
+        self.refuse_page = refuse_page or serve_to_all
         self._network = network
         self._tls = tls
         self.pages = pages

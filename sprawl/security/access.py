@@ -217,9 +217,14 @@ def check_access(authorizer: Authorizer, requester: Requester, operation: Operat
         raise ApiError(_DENIED[resource.type], f"{requester.principal} may not {operation.name} {name}.")
 
 
+def may_see_topic(authorizer: Authorizer, requester: Requester, name: str) -> bool:
+    """Returns True if a list may name the topic. The right to describe a group does not cover the group's topics."""
+    return authorizer.authorize(requester, Operation.DESCRIBE, topic(name), quiet=True)
+
+
 def check_topics_visible(authorizer: Authorizer, requester: Requester, names: Iterable[str]) -> None:
     """Raises `ApiError` unless the requester may describe all topics of a group."""
-    if not all(authorizer.authorize(requester, Operation.DESCRIBE, topic(name), quiet=True) for name in names):
+    if not all(may_see_topic(authorizer, requester, name) for name in names):
         message = f"{requester.principal} may not DESCRIBE all topics of the group."
         raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, message)
 

@@ -23,7 +23,7 @@ from sprawl_protocol.records import Record, build_batch
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 from tests.api.asked import RESTRICTED, Asked, asked
 
-READER = RecordReader("t")
+READER = RecordReader("t", mask=None, quota=None)
 MASKED = {**RESTRICTED, "sprawl_masked_fields": "customers:value.card"}
 
 

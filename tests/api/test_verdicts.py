@@ -15,9 +15,12 @@ from sprawl.contract.diagnosis import (
     Level,
     Subject,
 )
+from sprawl.contract.groups import COMMIT_TIMES, LAG_SECONDS, OneGroup
 from sprawl.contract.verdicts import Verdict, VerdictCause, VerdictKind
 from sprawl.operations.group_lags import group_lags
 from sprawl.reporting.alerts import AlertState
+from sprawl.security.access import ANONYMOUS
+from sprawl.wire.dispatch import RequestContext
 from tests.alerts.staged import alert_of, verdict_of
 from tests.api.asked import RESTRICTED, Asked, asked
 from tests.api.test_group_lags import ClassicMember, ConsumerMember, StreamsMember, lags
@@ -146,3 +149,20 @@ async def test_commit_times_and_member_changes_are_told_to_those_who_may_describ
         assert [verdict["members"] for verdict in await api.get("/v1/verdicts")] == [1]
         await deny(api, "group", "billing", "describe")
         assert (await api.ask("GET", "/v1/groups/billing/member-changes"))[0] == 403
+
+
+async def test_a_group_tells_nothing_about_a_topic_that_the_user_may_not_describe(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await behind(api, 2)
+        await api.world.watch.measure()
+        calls = api.world.built[0].metadata.calls
+        user = RequestContext(0, "", "127.0.0.1", ANONYMOUS, "PLAINTEXT", 1)
+
+        async def row_counts() -> list[int]:
+            return [
+                len((await calls.ask(call, OneGroup("billing"), user)).rows()) for call in (COMMIT_TIMES, LAG_SECONDS)
+            ]
+
+        assert await row_counts() == [1, 1]
+        await deny(api, "topic", "orders", "describe")
+        assert await row_counts() == [0, 0]

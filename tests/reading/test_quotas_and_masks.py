@@ -64,11 +64,13 @@ def test_records_say_why_if_the_registry_is_slow_or_silent():
 
     async def story(runtime):
         schemas = RecordSchemas(settings_of(ADDRESS), runtime, 3.0).compiled
-        silent, late = await DecodedTexts().of(RecordReader("t", schemas, schema_seconds=1), records)
+        silent, late = await DecodedTexts().of(
+            RecordReader("t", schemas, mask=None, quota=None, schema_seconds=1), records
+        )
         assert "does not answer in time" in silent.value.problem
         assert "not loaded yet" in late.value.problem
 
-        reader = RecordReader("t", schemas, mask=TopicMask("t", ["t:value.card"], lambda _: False))
+        reader = RecordReader("t", schemas, quota=None, mask=TopicMask("t", ["t:value.card"], lambda _: False))
         [hidden] = await DecodedTexts().of(reader, [await reader.run(lambda: reader.masked(records[0]))])
         assert hidden.value.problem.startswith("hidden as a whole")
         matcher = RecordMatcher(reader.codecs, wanted=RecordFilter.parse("value.n == 1"))

@@ -42,7 +42,7 @@ class PartReader:
     async def decode(self, topic, part, data, headers=()):
         record = Record(0, 0, None, None, list(headers))
         setattr(record, part, data)
-        reader = RecordReader(topic, self._schemas)
+        reader = RecordReader(topic, self._schemas, mask=None, quota=None)
         return await reader.run(lambda: reader.codecs.decode(record, part))
 
 

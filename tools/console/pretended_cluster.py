@@ -28,7 +28,7 @@ from sprawl.contract.topics import TopicSummary
 from sprawl.contract.verdicts import Verdict, VerdictKind
 from sprawl.operations.links import summary, with_progress
 from sprawl.operations.loads import load_row
-from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
 from sprawl.reporting.node_load import costliest
 from sprawl.reporting.producer_traffic import ProducerCounts
 from sprawl.runtime.real import RealRuntime
@@ -643,7 +643,7 @@ ACLS: Final = [
 def served(cluster: PretendedCluster) -> Iterator[str]:
     """Serves the console and this cluster in a thread. Yields the address."""
     loop = asyncio.new_event_loop()
-    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster)
+    server = StatusServer(RealNetwork(), console_pages(RealRuntime().files), cluster, refuse_page=serve_to_all)
     thread = threading.Thread(target=loop.run_forever, name="pretended cluster", daemon=True)
     thread.start()
     try:

@@ -58,7 +58,9 @@ def topic_get(
 
     async def work(session: Session) -> tuple[KeyRecords, list[str]]:
         schemas = await schemas_for(settings, session, timeout)
-        reader = RecordReader(topic, largest=ANY_SIZE) if schemas is None else schemas.reader(topic)
+        reader = (
+            RecordReader(topic, mask=None, quota=None, largest=ANY_SIZE) if schemas is None else schemas.reader(topic)
+        )
         search = KeySearch(session, reader, wanted)
         result = await (search.history(count) if history else search.newest())
         lines = []
