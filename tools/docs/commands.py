@@ -48,7 +48,7 @@ def _table(before: str, commands: dict[str, Any]) -> str:
             continue
         arguments = [each.name for each in command.params if each.param_type_name == "argument"]
         options = [f"`{flag}`" for each in command.params if (flag := _flag(each)) and flag not in _COMMON]
-        text = " ".join((command.help or "").split("Example")[0].split()).replace("|", "\\|")
+        text = " ".join((command.help or "").partition("\n\n")[0].partition("Example")[0].split()).replace("|", "\\|")
         rows.append(f"| `{' '.join((before + name, *arguments))}` | {text} | {', '.join(options)} |")
     return "\n".join(rows) + "\n"
 

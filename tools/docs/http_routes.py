@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import groupby
 from typing import Final
 
-from sprawl.api.declarations import HttpOperation, HttpRoutes
+from sprawl.api.declarations import HttpRoutes
 from sprawl.api.login_routes import LoginRoutes
 from sprawl.server.http_operations import ROUTES
 
@@ -21,21 +20,12 @@ examples, errors and limits.
 
 
 def page() -> str:
-    return "\n".join([_INTRODUCTION, *_sections()])
+    return "\n".join([_INTRODUCTION, "| route | |", "| --- | --- |", *_rows(), ""])
 
 
-def _sections() -> Iterator[str]:
+def _rows() -> Iterator[str]:
     kinds: tuple[type[HttpRoutes], ...] = (*ROUTES, LoginRoutes)
     # Their declarations need none of the services that `__init__` takes.
-    operations = sorted((each for kind in kinds for each in kind.__new__(kind).operations()), key=_place)
-    for subject, found in groupby(operations, key=_subject):
-        rows = [f"| {each.method} | `{each.path}` | {each.text} |" for each in found]
-        yield "\n".join([f"## {subject}\n", "| | path | |", "| --- | --- | --- |", *rows, ""])
-
-
-def _subject(operation: HttpOperation) -> str:
-    return operation.path.split("/")[2]
-
-
-def _place(operation: HttpOperation) -> tuple[str, str, str]:
-    return _subject(operation), operation.path, operation.method
+    operations = [operation for kind in kinds for operation in kind.__new__(kind).operations()]
+    for operation in sorted(operations, key=lambda operation: (operation.path, operation.method)):
+        yield f"| `{operation.method} {operation.path}` | {operation.text} |"

@@ -6,9 +6,7 @@ The APIs are those that `sprawl_protocol` declares; what is served, a node that 
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Mapping
-from itertools import groupby
 from typing import Final
 
 from sprawl.handlers.api import Callers
@@ -31,7 +29,7 @@ so they report an unsupported API before they send a request. The minimum client
 librdkafka from 2.1 on. [compatibility.md](compatibility.md) lists the tested clients.
 
 Clients can use **{served} of {all}** APIs. *Between nodes* means that only nodes of the same cluster may use the API. A
-dash means that the API is not supported yet.
+dash means that the API is not supported. The versions are those of Kafka, unless the table names others.
 
 """
 
@@ -40,12 +38,8 @@ def page() -> str:
     served = announced()
     for_clients = [key for key in served if not _between_nodes(key)]
     parts = [_INTRODUCTION.format(served=len(for_clients), all=len(REQUESTS))]
-    families = sorted(REQUESTS.items(), key=lambda item: (_family(item[1]), item[0]))
-    sections = [(family, list(apis)) for family, apis in groupby(families, key=lambda item: _family(item[1]))]
-    for family, apis in sorted(sections, key=lambda section: section[1][0][0]):
-        parts.append(f"## {family}\n\n| Key | API | Sprawl | Kafka 4.4 |\n| --- | --- | --- | --- |\n")
-        parts += [f"| {key} | {_name(api)} | {_served(key, served)} | {_declared(api)} |\n" for key, api in apis]
-        parts.append("\n")
+    parts.append("| Key | API | Versions |\n| --- | --- | --- |\n")
+    parts += [f"| {key} | {_name(api)} | {_served(key, served)} |\n" for key, api in sorted(REQUESTS.items())]
     return "".join(parts).rstrip() + "\n"
 
 
@@ -63,12 +57,6 @@ def announced() -> Mapping[int, VersionRange]:
         return asyncio.run(ask(host, int(port)))
 
 
-def _family(api: type[Request]) -> str:
-    """Returns the title of the module that declares the API."""
-    said = sys.modules[api.__module__].__doc__ or ""
-    return said.strip().splitlines()[0].rstrip(".")
-
-
 def _name(api: type[Request]) -> str:
     return api.__name__.removesuffix("Request")
 
@@ -76,7 +64,10 @@ def _name(api: type[Request]) -> str:
 def _served(key: int, served: Mapping[int, VersionRange]) -> str:
     if _between_nodes(key):
         return "between nodes"
-    return _range(served[key].lowest, served[key].highest) if key in served else "-"
+    if key not in served:
+        return "-"
+    versions, of_kafka = _range(served[key].lowest, served[key].highest), _declared(REQUESTS[ApiKey(key)])
+    return versions if versions == of_kafka else f"{versions} (Kafka: {of_kafka})"
 
 
 def _between_nodes(key: int) -> bool:

@@ -47,8 +47,7 @@ value.
 ([security](security.md)). For a listener without a host, such as `PLAINTEXT://:9092`, the node advertises the machine's
 name, as in Kafka.
 
-**Different defaults.** Unlike Kafka, `auto.create.topics.enable` is false, `listeners` uses only loopback, `log.dir` is
-`data`, and the broker syncs records to stable storage before it acknowledges them (`sprawl.durability`).
+Some defaults [differ from Kafka's](differences.md#defaults).
 """
 _WITHOUT_EFFECT: Final = """\
 ## Kafka's broker settings without effect
@@ -79,7 +78,7 @@ def page() -> str:
 
 
 def _table(definitions: Mapping[str, Definition], synonyms: str = "") -> str:
-    head = ["Key", "Type", "Default", "Allowed", "Meaning", *([synonyms] if synonyms else [])]
+    head = ["Key", "Values", "Default", "Meaning", *([synonyms] if synonyms else [])]
     rows = [head, ["---"] * len(head)]
     rows += [[*_row(one), *([_synonyms(one)] if synonyms else [])] for one in definitions.values()]
     return "\n".join("| " + " | ".join(row) + " |" for row in rows) + "\n"
@@ -89,8 +88,10 @@ def _row(one: Definition) -> list[str]:
     meaning = f"{one.doc} *No effect yet: {one.inert}.*" if one.inert else one.doc
     if one.dynamic:
         meaning += " *Dynamic.*"
-    allowed = one.allowed.words if one.allowed else ("true or false" if one.type.name == "BOOLEAN" else "")
-    return [f"`{one.name}`", one.type.name.lower(), _default(one), allowed, meaning.replace("|", "\\|")]
+    values = one.type.name.lower()
+    if one.allowed:
+        values = one.allowed.words if values == "string" else f"{values}, {one.allowed.words}"
+    return [f"`{one.name}`", values, _default(one), meaning.replace("|", "\\|")]
 
 
 def _default(one: Definition) -> str:
