@@ -7,6 +7,7 @@ import pytest
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.definitions import ConfigError
+from sprawl.quorum.addresses import host_label, peer_address
 from sprawl.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -86,6 +87,31 @@ def test_each_listener_has_its_own_routing(settings: dict[str, str], direct: str
         by_rack = {"replica.selector.class": ReplicaSelector.RACK_AWARE.value}
         cluster = SimulatedCluster(world, 3, settings | by_rack, settings_of=two_listeners)
         cluster.members[2].config["broker.rack"] = "second"
+        world.run(story(), limit=60)
+
+
+def test_nodes_behind_one_address_need_no_machine_name_that_resolves() -> None:
+    def in_a_pod(node: int) -> dict[str, str]:
+        return {
+            "listeners": "PLAINTEXT://0.0.0.0:9092",
+            "advertised.listeners": "PLAINTEXT://n3:9092",
+            "sprawl.host": f"machine-{node}",
+            "sprawl.peer.host": f"n{node}",
+        }
+
+    async def story() -> None:
+        cluster.start()
+        operator = Operator(world, cluster)
+        await operator.make_topic(1, 2)
+        await operator.until(lambda now: len(now.isr_nodes) == 2)
+        node = cluster.members[3].node
+        assert node is not None and node.image is not None
+        broker = node.image.brokers[2]
+        assert (host_label(broker), peer_address(broker)) == ("machine-2", ("n2", 9092))
+        cluster.stop()
+
+    with Simulation(5, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, {"sprawl.routing": "any"}, settings_of=in_a_pod)
         world.run(story(), limit=60)
 
 

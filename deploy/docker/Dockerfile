@@ -14,8 +14,14 @@ COPY docs/alerts.md docs/operations.md ./docs/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
 COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/wheel_hook.py ./tools/
+# A failed compilation leaves a wheel for any platform, which runs slower.
+RUN pip wheel --verbose --no-cache-dir --no-deps --wheel-dir /wheels . \
+    && if [ "$SPRAWL_COMPILE" != 0 ] && ls /wheels/*-none-any.whl 2>/dev/null; then \
+        echo "The data path was not compiled. To go without it, add --build-arg SPRAWL_COMPILE=0" >&2; exit 1; fi
+# `--build-arg EXTRAS=schemas` makes the small image: no SQL, tables, OpenTelemetry, or stores of Google and Azure.
+ARG EXTRAS=azure,gcs,otel,sql
 RUN python -m venv /opt/sprawl \
-    && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt '.[azure,gcs,otel,sql]' \
+    && /opt/sprawl/bin/pip install --no-cache-dir --constraint deploy/constraints.txt "$(echo /wheels/*.whl)[$EXTRAS]" \
     && /opt/sprawl/bin/sprawl --version
 
 FROM python:3.12-slim-bookworm
@@ -28,7 +34,7 @@ RUN apt-get update \
     && useradd --uid 1000 --gid 1000 --no-create-home --home-dir /var/lib/sprawl --shell /usr/sbin/nologin sprawl \
     && install --directory --owner sprawl --group sprawl --mode 0750 /var/lib/sprawl
 COPY --from=build /opt/sprawl /opt/sprawl
-COPY deploy/docker/entrypoint.py deploy/docker/kubernetes_secret.py deploy/docker/kubernetes_scale.py /opt/sprawl/
+COPY deploy/docker/*.py /opt/sprawl/
 # Testcontainers changes these scripts before it runs them.
 COPY deploy/docker/confluent /etc/confluent/docker
 # Health checks and scripts of compose files call Kafka's commands, there.

@@ -302,7 +302,7 @@ def main() -> None:
     new = not os.path.exists(f"{env['KAFKA_LOG_DIRS']}/cluster.secret")
     shared = "SPRAWL_SEEDS" in env or (new and bool(controllers(env)))
     if shared or "CLUSTER_ID" in env:
-        prepare(env, shared=shared)
+        prepare(env, flags, shared=shared)
     env = {name: value for name, value in env.items() if mounted.get(name) != value}
     if "KUBERNETES_SERVICE_HOST" not in env:  # there, the kubelet restarts containers
         env.setdefault("SPRAWL_START_COMMAND", f"docker start {socket.gethostname()}")
@@ -369,9 +369,12 @@ def announce_running(env: dict[str, str], lines: str) -> None:
     os._exit(0)
 
 
-def prepare(env: dict[str, str], *, shared: bool) -> None:
+def prepare(env: dict[str, str], flags: Sequence[str], *, shared: bool) -> None:
     """The data directory gets the cluster's id and, if other nodes may come, a secret that they have as well."""
     command = ["sprawl", "format", "--cluster-id", env.get("CLUSTER_ID", CLUSTER_ID)]
+    has_single_node = os.path.exists(f"{env['KAFKA_LOG_DIRS']}/node.sqlite")
+    if any(flag.partition("=")[0] == "--nodes" for flag in flags) and not has_single_node:
+        command.append("--nodes=1")  # the start prepares the other nodes like the first
     if shared and "SPRAWL_CLUSTER_SECRET_FILE" not in env:
         if "SPRAWL_CLUSTER_SECRET" not in env and "SPRAWL_SEEDS" in env and checks_clients(env):
             print(OPEN_TO_NODES, file=sys.stderr)

@@ -152,6 +152,15 @@ class BrokerConfig(
         "",
         "Name of the machine. Replicas of a partition are placed on different machines. Empty: the host name.",
     )
+    sprawl_peer_host: str = setting(
+        STRING,
+        "",
+        "Host at which other nodes reach this one. Empty: that of the first listener; for `0.0.0.0`, its advertised "
+        "host, or `sprawl.host` with `sprawl.routing=any`.",
+    )
+    sprawl_node_id_step: int = setting(
+        INT, 1, "With `--nodes` and `node.id`: the distance between the ids of this machine's nodes.", at_least(1)
+    )
     sprawl_follow: tuple[str, ...] = setting(
         LIST,
         (),

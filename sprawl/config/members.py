@@ -44,10 +44,19 @@ def members_of(config: BrokerConfig, nodes: int, host: str) -> tuple[BrokerConfi
     return tuple(_member(config, k, addresses, host) for k in range(nodes))
 
 
+def member_id(config: BrokerConfig, k: int) -> int:
+    return config.id + k * config.sprawl_node_id_step
+
+
 def with_first_id(config: BrokerConfig, node_id: int) -> BrokerConfig:
-    """Returns the settings with this id for the node, or for the first of several. An id that was set stays."""
+    """Returns the settings with this id for the node, or for the first of several. An id that was set stays.
+
+    Raises `ConfigError`.
+    """
     if config.id_given:
         return config
+    if (step := config.sprawl_node_id_step) > 1:
+        raise ConfigError("sprawl.node.id.step", str(step), "needs node.id, because clusters reserve consecutive ids.")
     return BrokerConfig.of({**config.given, "node.id": str(node_id)}, config.sources)
 
 
@@ -141,8 +150,8 @@ def _member(config: BrokerConfig, k: int, addresses: list[_MemberAddresses], hos
     own = addresses[k]
     seeds = [*(one.seed for one in addresses if one is not own), *config.seeds]
     made = {
-        "node.id": str(config.id + k),
-        "log.dirs": directory_of(config.data_dir, config.id + k),
+        "node.id": str(member_id(config, k)),
+        "log.dirs": directory_of(config.data_dir, member_id(config, k)),
         "listeners": ",".join(f"{one.name}://{address(one.host, one.port)}" for one in own.endpoints),
         "advertised.listeners": ",".join(
             f"{one.name}://{address(one.advertised_host, one.advertised_port)}" for one in own.endpoints

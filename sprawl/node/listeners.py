@@ -157,6 +157,8 @@ class Listeners:
     def address(self) -> Address:
         """Address for other nodes. It is not the advertised one, which may be a proxy in front of all nodes."""
         endpoint = self._config.endpoints[0]
+        if self._config.sprawl_peer_host:
+            return Address(self._config.sprawl_peer_host, self.port)
         if endpoint.host not in WILDCARDS:
             return Address(endpoint.host, self.port)
         if endpoint.name not in self._config.any_node_listeners:

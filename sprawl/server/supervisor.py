@@ -31,7 +31,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import address
 from sprawl.config.loading import Loaded
-from sprawl.config.members import directory_of, handover, members_of
+from sprawl.config.members import directory_of, handover, member_id, members_of
 from sprawl.reporting import logs
 from sprawl.reporting.service_manager import ServiceManager, watchdog_seconds
 from sprawl.runtime.pauses import Backoff, set_within
@@ -68,7 +68,7 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
         log.error("cannot start: %s", problem)
         return 1
     if nodes == "auto":
-        nodes = nodes_for_cores(config.data_dir, config.id, cores())
+        nodes = nodes_for_cores(config.data_dir, config.id, cores(), config.sprawl_node_id_step)
     members = [with_start_command(each) for each in members_of(config, nodes, os.uname().nodename)]
     if loaded.warning:
         log.warning("%s", loaded.warning)
@@ -86,9 +86,9 @@ def cores() -> int:
     return max(1, int(min(allowed, cpu_limit())))
 
 
-def nodes_for_cores(data_dir: str, first_id: int, count: int) -> int:
+def nodes_for_cores(data_dir: str, first_id: int, count: int, step: int = 1) -> int:
     """Returns the number of cores, or of existing nodes if there are more: their partitions need them."""
-    while Path(directory_of(data_dir, first_id + count)).exists():
+    while Path(directory_of(data_dir, first_id + count * step)).exists():
         count += 1
     return count
 
@@ -276,7 +276,7 @@ def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
         log.error("cannot start: %s in use by another process. %s", taken, OTHER_PORTS)
         return False
     log.info("cluster %s: %d nodes below %s", first.cluster_id, len(members), config.data_dir)
-    another = directory_of(config.data_dir, members[-1].id + 1)
+    another = directory_of(config.data_dir, member_id(config, len(members)))
     if Path(another).exists():
         log.warning("%s exists, but its node is not started: --nodes is too low", another)
     return True

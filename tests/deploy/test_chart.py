@@ -1,83 +1,229 @@
-"""The Helm chart, rendered: by helm if it is here, else by `render/main.go`, which has what the chart uses of it."""
+"""The Helm chart as helm renders it, and the programs in its pods."""
 
 from __future__ import annotations
 
 import base64
 import json
-import os
+import re
 import runpy
 import shutil
 import subprocess
 import threading
+from functools import cache
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, ClassVar
 
 import pytest
 import yaml  # type: ignore[import-untyped]
 
+from sprawl import __version__
+from sprawl.admin.client_settings import client_settings
+from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import check_cluster_id
 from sprawl.config.loading import load
+from sprawl.config.members import members_of
+from sprawl.wire.sasl import Credentials
+from tests.deploy.test_packaging_files import entrypoint
+from tools.manifests import MANIFESTS, generated
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 CHART = DEPLOY / "helm" / "sprawl"
-OF_HELM = ("app.kubernetes.io/instance", "app.kubernetes.io/managed-by", "helm.sh/chart")
+SECURE: dict[str, Any] = {"tls": {"existingSecret": "cert"}, "users": {"existingSecret": "people"}}
+INSIDE = {"name": "kafka", "port": 9092}
+OUTSIDE = {"name": "outside", "port": 443, "host": "kafka.example.com"}
+Manifests = dict[tuple[str, str], Any]
+
+pytestmark = pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm, as conda-forge has it")
 
 
-def render(directory: Path, **changes: Any) -> dict[tuple[str, str], Any]:
-    """The manifests by kind and name, as `helm install sprawl` would send them to namespace `kafka`."""
-    if shutil.which("helm"):
-        other = directory / "values.json"
-        other.write_text(json.dumps(changes))
-        command = ["helm", "template", "sprawl", str(CHART), "--namespace", "kafka", "--values", str(other)]
-        command += ["--kube-version", "1.33.0"]  # without a cluster, a helm that `go install` built takes it for 1.20
-        told = None
-    elif shutil.which("go"):
-        chart, values = (yaml.safe_load((CHART / name).read_text()) for name in ("Chart.yaml", "values.yaml"))
-        told = json.dumps(
-            {
-                "Release": {"Name": "sprawl", "Namespace": "kafka", "Service": "Helm"},
-                "Chart": {"Name": chart["name"], "Version": chart["version"]},
-                "Values": {**values, **changes},
-            }
-        )
-        command = ["go", "run", str(Path(__file__).parent / "render" / "main.go"), str(CHART / "templates")]
-    else:
-        pytest.skip("needs helm or go")
-    variables = {**os.environ, "GOTOOLCHAIN": "local", "GOFLAGS": "-mod=mod"}
-    done = subprocess.run(command, input=told, capture_output=True, text=True, timeout=280, env=variables)
+def render(directory: Path, chart: Path = CHART, **changes: Any) -> Manifests:
+    """Returns the manifests of the release `sprawl` in the namespace `kafka`, by kind and name."""
+    values = directory / "values.json"
+    values.write_text(json.dumps(changes))
+    command = ["helm", "template", "sprawl", str(chart), "--namespace", "kafka", "--values", str(values)]
+    command += ["--kube-version", "1.33.0"]  # without a cluster, a helm that `go install` built takes it for 1.20
+    done = subprocess.run(command, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stderr
-    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
+    return parsed(done.stdout)
 
 
-def environment(manifests: dict[tuple[str, str], Any]) -> dict[str, str]:
-    [container] = manifests["StatefulSet", "sprawl"]["spec"]["template"]["spec"]["containers"]
-    return {each["name"]: each.get("value", "") for each in container["env"]}
+def parsed(text: str) -> Manifests:
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(text) if each}
 
 
-def bare(manifest: Any) -> Any:
-    """Returns the manifest without the fields that only a chart adds."""
-    if isinstance(manifest, dict):
-        return {key: bare(value) for key, value in manifest.items() if key not in OF_HELM}
-    return [bare(each) for each in manifest] if isinstance(manifest, list) else manifest
+def pod_of(manifests: Manifests) -> Any:
+    return manifests["StatefulSet", "sprawl"]["spec"]["template"]
 
 
-@pytest.mark.timeout(300)
-def test_the_chart_says_what_the_plain_manifests_say(tmp_path: Path) -> None:
-    """`test_packaging_files.py` checks the manifests in detail."""
-    plain = list(yaml.safe_load_all((DEPLOY / "kubernetes" / "sprawl.yaml").read_text()))
-    cluster = next(
-        each["value"]
-        for manifest in plain if manifest["kind"] == "StatefulSet"
-        for each in manifest["spec"]["template"]["spec"]["containers"][0]["env"] if each["name"] == "CLUSTER_ID"
-    )  # fmt: skip
-    found = render(tmp_path, clusterId=cluster, existingSecret="sprawl-cluster")
-    assert {key: bare(each) for key, each in found.items()} == {
-        (each["kind"], each["metadata"]["name"]): each for each in plain
-    }
+def environment(manifests: Manifests) -> dict[str, str]:
+    """Returns the variables of the pod `sprawl-1` on `machine-a`."""
+    fields = {"POD_NAME": "sprawl-1", "POD_NAMESPACE": "kafka", "POD_MACHINE": "machine-a"}
+    variables: dict[str, str] = {}
+    for variable in pod_of(manifests)["spec"]["containers"][0]["env"]:
+        name = variable["name"]
+        assert name not in variables, "Helm 4 refuses a repeated variable"
+        value = variable.get("value", fields.get(name, ""))
+        variables[name] = re.sub(r"\$\((\w+)\)", lambda reference: variables[reference[1]], value)
+    pods = int(manifests["ConfigMap", "sprawl-size"]["data"]["replicas"])
+    return {**pod_program().node_variables(variables, pods), **variables}
 
 
-@pytest.mark.timeout(300)
+def config_of(manifests: Manifests) -> BrokerConfig:
+    return load(environment=entrypoint().settings(environment(manifests))).config
+
+
+@cache
+def pod_program() -> SimpleNamespace:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(str(DEPLOY / "docker"))
+        return SimpleNamespace(**runpy.run_path(str(DEPLOY / "docker/kubernetes_pod.py")))
+
+
+def test_the_plain_manifests_come_from_the_chart_and_fit_over_the_released_ones() -> None:
+    plain = parsed(MANIFESTS.read_text())
+    assert plain == parsed(generated()), "run `python -m tools.manifests`"
+    assert plain["StatefulSet", "sprawl"]["spec"]["selector"] == {"matchLabels": {"app.kubernetes.io/name": "sprawl"}}
+    config = config_of(plain)
+    assert (config.endpoints[0].advertised_host, config.any_node_listeners) == ("sprawl.kafka.svc", {"PLAINTEXT"})
+    assert pod_of(plain)["spec"]["containers"][0]["image"] == f"sprawl:{__version__}"
+
+
+@pytest.mark.parametrize("autoscales", [False, True])
+def test_a_change_of_size_restarts_no_pod(tmp_path: Path, autoscales: bool) -> None:
+    one, three, five = (render(tmp_path, replicas=pods, autoscaling={"enabled": autoscales}) for pods in (1, 3, 5))
+    assert pod_of(one) == pod_of(three) == pod_of(five)
+    assert len(config_of(five).seeds) == config_of(five).sprawl_expected_nodes == 5
+
+
+def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) -> None:
+    gate = {"name": "gate", "port": 30092, "host": "192.0.2.1", "type": "NodePort", "insecure": True}
+    listeners = [INSIDE, OUTSIDE | {"tlsSecret": "public"}, gate]
+    manifests = render(tmp_path, defaults="0.4", users=SECURE["users"], listeners=listeners)
+    config = config_of(manifests)
+    assert [(each.protocol, each.advertised_host, each.advertised_port) for each in config.endpoints] == [
+        ("SASL_PLAINTEXT", "sprawl-1.sprawl-nodes.kafka.svc", 9092),
+        ("SASL_SSL", "kafka.example.com", 443),
+        ("SASL_PLAINTEXT", "192.0.2.1", 30092),
+    ]
+    assert config.any_node_listeners == {"OUTSIDE", "GATE"}
+    assert (config.sprawl_host, config.sprawl_peer_host) == ("machine-a", "sprawl-1.sprawl-nodes.kafka.svc")
+    balancer = manifests["Service", "sprawl-outside"]["spec"]
+    [port] = balancer["ports"]
+    pod_ports = {each["name"]: each["containerPort"] for each in pod_of(manifests)["spec"]["containers"][0]["ports"]}
+    assert (balancer["type"], port["port"]) == ("LoadBalancer", 443)
+    assert pod_ports[port["targetPort"]] == config.endpoints[1].port
+    assert manifests["Service", "sprawl-gate"]["spec"]["ports"][0]["nodePort"] == 30092
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"replica": 5}, "replica"),
+        ({"tls": {"existingsecret": "cert"}}, "existingsecret"),
+        ({"listeners": [INSIDE, {"name": "outside", "port": 443, "type": "NodePort"}]}, "host"),
+        ({"listeners": [INSIDE, OUTSIDE], "tls": SECURE["tls"]}, "open to the outside"),
+        ({"listeners": [INSIDE, OUTSIDE], "users": SECURE["users"]}, "open to the outside"),
+        ({"listeners": [OUTSIDE], **SECURE}, "the first listener"),
+        ({"listeners": [INSIDE, OUTSIDE | {"routing": "direct"}], **SECURE}, "cannot reach single pods"),
+        ({"listeners": [INSIDE, INSIDE]}, "name is taken"),
+        ({"listeners": [INSIDE, INSIDE | {"name": "other"}]}, "port 9092 is taken"),
+        ({"authorizer": True}, "needs logins"),
+        ({"nodesPerPod": 2, "autoscaling": {"enabled": True}}, "nodesPerPod=1"),
+        ({"podOverlay": {"spec": {"containers": [{"tty": True}]}}}, "needs a name"),
+    ],
+)
+def test_wrong_values_are_refused(tmp_path: Path, values: dict[str, Any], message: str) -> None:
+    with pytest.raises(AssertionError, match=message):
+        render(tmp_path, **values)
+
+
+@pytest.mark.parametrize(
+    ("resources", "nodes"),
+    [
+        ({"requests": {"cpu": "500m"}}, 1),
+        ({"requests": {"cpu": "3500m"}, "limits": {"memory": "8G"}}, 3),
+        ({"requests": {"cpu": 8}}, 2),
+        ({"requests": None, "limits": {"cpu": "4", "memory": 2**33}}, 4),
+    ],
+)
+def test_a_pod_runs_a_node_for_each_core_that_has_memory(tmp_path: Path, resources: Any, nodes: int) -> None:
+    manifests = render(tmp_path, defaults="0.4", resources=resources, serviceMonitor={"enabled": True})
+    members = members_of(config_of(manifests), int(environment(manifests)["POD_NODES"]), "")
+    assert [member.id for member in members] == [1, 1001, 2001, 3001][:nodes]
+    assert len(manifests["ServiceMonitor", "sprawl"]["spec"]["endpoints"]) == nodes
+
+
+def test_fewer_cores_leave_no_node_with_data_behind(tmp_path: Path) -> None:
+    variables = {"KAFKA_LOG_DIRS": str(tmp_path), "KAFKA_NODE_ID": "2", "POD_NODES": "1"}
+    assert pod_program().start_flags(variables) == []
+    for node in (2, 1002, 2002):
+        (tmp_path / f"node-{node}").mkdir()
+    assert "--nodes=3" in pod_program().start_flags(variables)
+
+
+@pytest.mark.parametrize(("settings", "name"), [({}, "root"), ({"super.users": ["User:x", "User:ops"]}, "ops")])
+def test_the_tool_in_a_pod_logs_in_as_the_super_user(tmp_path: Path, settings: Any, name: str) -> None:
+    (tmp_path / "users").mkdir()
+    (tmp_path / "users/users").write_text("# people\nroot:of root\napp:of app\nops:of ops\n")
+    variables = environment(render(tmp_path, users=SECURE["users"], settings=settings))
+    tool = pod_program().tool_settings(variables, tmp_path)
+    assert client_settings(tool).credentials == Credentials("SCRAM-SHA-512", name, f"of {name}")
+    assert pod_program().principal_of(tool, tmp_path) == f"User:{name}"
+
+
+def test_an_overlay_changes_only_what_it_names(tmp_path: Path) -> None:
+    sidecar = {"name": "logs", "image": "shipper"}
+    node = {"name": "sprawl", "securityContext": {"readOnlyRootFilesystem": False}}
+    overlay = {"spec": {"priorityClassName": "high", "containers": [sidecar, node]}}
+    expected = pod_of(render(tmp_path))
+    expected["spec"] |= {"priorityClassName": "high", "imagePullSecrets": [{"name": "registry"}]}
+    expected["spec"]["containers"][0]["securityContext"]["readOnlyRootFilesystem"] = False
+    expected["spec"]["containers"].append(sidecar)
+    assert pod_of(render(tmp_path, podOverlay=overlay, imagePullSecrets=[{"name": "registry"}])) == expected
+
+
+def test_own_variables_and_settings_replace_those_of_the_chart(tmp_path: Path) -> None:
+    settings, env = {"advertised.listeners": "PLAINTEXT://proxy:1"}, [{"name": "SPRAWL_HOST", "value": "$(POD_NAME)"}]
+    config = config_of(render(tmp_path, defaults="0.4", settings=settings, env=env))
+    assert (config.endpoints[0].advertised_host, config.any_node_listeners) == ("proxy", {"PLAINTEXT"})
+    assert config.sprawl_host == "sprawl-1"
+
+
+def test_values_that_an_earlier_release_lacks_may_be_missing(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` takes the defaults of the earlier chart."""
+    added = "nodesPerPod defaults fullnameOverride imagePullSecrets listeners authorizer apply podOverlay"
+    missing: dict[str, Any] = dict.fromkeys(added.split())
+    assert render(tmp_path, **SECURE, **missing) == render(tmp_path, **SECURE)
+
+
+def test_the_chart_can_be_part_of_another(tmp_path: Path) -> None:
+    shop = tmp_path / "shop"
+    shutil.copytree(CHART, shop / "charts/sprawl")
+    part = {"name": "sprawl", "version": __version__, "alias": "kafka", "condition": "kafka.enabled"}
+    chart = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [part]}
+    (shop / "Chart.yaml").write_text(json.dumps(chart))
+    values: dict[str, Any] = {"global": {"team": "shop"}, "kafka": {"enabled": True, "fullnameOverride": "events"}}
+    assert {name.partition("-")[0] for _, name in render(tmp_path, shop, **values)} == {"events"}
+
+
+@pytest.mark.parametrize("as_text", [False, True])
+def test_a_job_applies_the_file_without_a_restart(tmp_path: Path, as_text: bool) -> None:
+    text = "topics:\n  orders:\n    settings:\n      retention.ms: 604800000"
+    manifests = render(tmp_path, apply={"file": text if as_text else yaml.safe_load(text)})
+    assert manifests["ConfigMap", "sprawl-apply"]["data"] == {"file.yaml": text}
+    assert pod_of(manifests) == pod_of(render(tmp_path))
+    job = manifests["Job", "sprawl-apply"]["spec"]["template"]
+    assert "--prune" not in job["spec"]["containers"][0]["args"]
+    assert not manifests["Service", "sprawl"]["spec"]["selector"].items() <= job["metadata"]["labels"].items()
+
+
+@pytest.mark.parametrize(("codes", "seconds", "last"), [([5, 1, 0], 999, 0), ([5, 2, 0], 999, 2), ([5, 0], 0, 5)])
+def test_the_job_waits_for_the_cluster_but_not_for_a_wrong_file(codes: list[int], seconds: int, last: int) -> None:
+    assert pod_program().retried(iter(codes).__next__, seconds, pause=0) == last
+
+
 def test_helm_values_change_manifests(tmp_path: Path) -> None:
     found = render(
         tmp_path,
@@ -98,11 +244,10 @@ def test_helm_values_change_manifests(tmp_path: Path) -> None:
     assert told["SPRAWL_CLUSTER_SECRET"]["valueFrom"]["secretKeyRef"]["name"] == "mine"
     assert "serviceAccountName" not in pod
     assert told["KAFKA_LOG_RETENTION_MS"]["value"] == "60000"
-    assert told["SPRAWL_SEEDS"]["value"].count(",") == nodes["replicas"] - 1 == 4
+    assert nodes["replicas"] == 5
     assert check_cluster_id(told["CLUSTER_ID"]["value"])
 
 
-@pytest.mark.timeout(300)
 def test_pods_get_credentials_and_may_change_their_number(tmp_path: Path) -> None:
     variable = {"name": "OTEL_EXPORTER_OTLP_ENDPOINT", "value": "http://collector:4318"}
     role = {"eks.amazonaws.com/role-arn": "arn:aws:iam::1:role/sprawl"}
@@ -125,13 +270,12 @@ def test_pods_get_credentials_and_may_change_their_number(tmp_path: Path) -> Non
     assert (DEPLOY / "docker/kubernetes_scale.py").exists()
 
 
-@pytest.mark.timeout(300)
 def test_a_sync_without_the_cluster_at_hand_does_not_reset_the_number_of_pods(tmp_path: Path) -> None:
     """Argo CD renders the chart so. The first pod starts the others of a new cluster."""
     nodes = render(tmp_path, replicas=5, existingSecret="mine", autoscaling={"enabled": True})["StatefulSet", "sprawl"]
     assert "replicas" not in nodes["spec"]
     [first] = nodes["spec"]["template"]["spec"]["initContainers"]
-    assert "kubernetes_scale.py sprawl 5 --if-alone" in first["command"][-1]
+    assert 'kubernetes_scale.py sprawl "$(cat /etc/sprawl/size/replicas)" --if-alone' in first["command"][-1]
 
 
 class Scale(BaseHTTPRequestHandler):
@@ -164,7 +308,6 @@ def test_only_a_lone_pod_starts_others(present: int, expected: int, monkeypatch:
     assert Scale.pods == expected
 
 
-@pytest.mark.timeout(300)
 def test_certificates_and_users_close_every_listener(tmp_path: Path) -> None:
     found = render(tmp_path, tls={"existingSecret": "cert", "clientAuth": "none"}, users={"existingSecret": "people"})
     told = environment(found)
@@ -178,7 +321,6 @@ def test_certificates_and_users_close_every_listener(tmp_path: Path) -> None:
     assert volumes == {"tls": "cert", "users": "people"}
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("replicas", "copies", "in_sync"), [(1, "1", "1"), (2, "2", "1"), (3, "3", "2"), (5, "3", "2")]
 )
@@ -189,7 +331,6 @@ def test_topics_have_as_many_replicas_as_there_are_nodes_for(
     assert (told["KAFKA_DEFAULT_REPLICATION_FACTOR"], told["KAFKA_MIN_INSYNC_REPLICAS"]) == (copies, in_sync)
 
 
-@pytest.mark.timeout(300)
 def test_two_renderings_are_the_same_so_that_no_sync_changes_the_secret(tmp_path: Path) -> None:
     first = render(tmp_path)
     assert first == render(tmp_path)
@@ -241,7 +382,6 @@ def test_pods_that_start_together_have_one_secret(faster: bool, monkeypatch: pyt
     assert first == "theirs" if faster else len(base64.b64decode(first)) == 32
 
 
-@pytest.mark.timeout(300)
 def test_settings_reach_the_nodes_as_they_were_written(tmp_path: Path) -> None:
     """Helm reads numbers as floats."""
     settings = {"log.retention.ms": 604800000, "auto.create.topics.enable": False, "min.insync.replicas": 3}
@@ -250,7 +390,6 @@ def test_settings_reach_the_nodes_as_they_were_written(tmp_path: Path) -> None:
     assert [told[name] for name in names] == ["604800000", "false", "3"]
 
 
-@pytest.mark.timeout(300)
 def test_lists_in_settings_stay_lists(tmp_path: Path) -> None:
     settings = {"log.cleanup.policy": ["compact", "delete"], "super.users": ["User:CN=a,O=b", "User:ops"]}
     variables = environment(render(tmp_path, settings={**settings, "sprawl.http.names": []}))
@@ -267,13 +406,11 @@ def test_lists_in_settings_stay_lists(tmp_path: Path) -> None:
     assert variables["KAFKA_SPRAWL_HTTP_NAMES"] == ""
 
 
-@pytest.mark.timeout(300)
 def test_a_name_that_helm_has_split_at_its_dots_is_refused(tmp_path: Path) -> None:
     with pytest.raises(AssertionError, match="settings.log has settings below it"):
         render(tmp_path, settings={"log": {"retention": {"ms": 1}}})
 
 
-@pytest.mark.timeout(300)
 def test_pods_spread_over_zones_and_read_their_machine_only_on_request(tmp_path: Path) -> None:
     default = render(tmp_path)
     [spread] = default["StatefulSet", "sprawl"]["spec"]["template"]["spec"]["topologySpreadConstraints"]
@@ -292,10 +429,6 @@ def test_pods_spread_over_zones_and_read_their_machine_only_on_request(tmp_path:
     assert not {"POD_ZONE", "POD_ZONE_LABEL"} & environment(without).keys()
 
 
-@pytest.mark.skipif(
-    shutil.which("helm") is None,
-    reason="helm is not on the PATH; Go builds it: go install helm.sh/helm/v4/cmd/helm@latest",
-)
 def test_helm_has_nothing_against_the_chart() -> None:
     done = subprocess.run(["helm", "lint", "--strict", str(CHART)], capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stdout + done.stderr

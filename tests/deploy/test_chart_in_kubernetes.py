@@ -88,13 +88,13 @@ class Kubernetes:
         accounts = self.resources("/api/v1/namespaces/default/serviceaccounts")
         return self.resources(path, accounts.ask("POST", f"/{release}/token", b"{}")["status"]["token"])
 
-    def install(self, release: str, **values: Any) -> None:
+    def install(self, release: str, *flags: str, **values: Any) -> None:
         """Installs or upgrades a release."""
         given = self.directory / "values.json"
         given.write_text(json.dumps(values))
         server = [f"--kube-apiserver={self.url}", "--kube-token=admin", f"--kube-ca-file={self.certificate}"]
         command = ["helm", "upgrade", "--install", release, str(DEPLOY / "helm" / "sprawl"), f"--values={given}"]
-        done = subprocess.run([*command, *server], capture_output=True, text=True, timeout=100)
+        done = subprocess.run([*command, *server, *flags], capture_output=True, text=True, timeout=100)
         assert done.returncode == 0, done.stderr
 
 
@@ -120,8 +120,33 @@ def test_kubernetes_accepts_every_value(kubernetes: Kubernetes) -> None:
         nodeSelector={"disk": "fast"},
         tolerations=[{"key": "kafka", "operator": "Exists"}],
         storage={"size": "100Gi", "className": "fast"},
+        listeners=[
+            {"name": "kafka", "port": 9092, "routing": "direct"},
+            {"name": "outside", "port": 443, "host": "kafka.example.com", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+            {"name": "gate", "port": 30092, "host": "192.0.2.1", "type": "NodePort", "tlsSecret": "other"},
+        ],
+        imagePullSecrets=[{"name": "registry"}],
+        podOverlay={"spec": {"priorityClassName": "high"}},
     )
     assert kubernetes.resources(STATEFUL_SETS).ask("GET", "/full")["spec"]["replicas"] == 5
+
+
+def test_only_a_new_release_gets_an_authorizer_direct_routing_and_several_nodes(kubernetes: Kubernetes) -> None:
+    def choices(release: str) -> list[str | None]:
+        pod = kubernetes.resources(STATEFUL_SETS).ask("GET", f"/{release}")["spec"]["template"]["spec"]
+        variables = {variable["name"]: variable.get("value") for variable in pod["containers"][0]["env"]}
+        return [variables.get(name) for name in ("KAFKA_AUTHORIZER_CLASS_NAME", "SPRAWL_ROUTING", "POD_NODES")]
+
+    values: dict[str, Any] = {"users": {"existingSecret": "people"}, "resources": {"requests": {"cpu": 2}}}
+    kubernetes.install("old", defaults="0.3", **values)
+    as_released = json.dumps({"metadata": {"annotations": {"sprawl/defaults": None}}}).encode()
+    kubernetes.resources("/api/v1/namespaces/default/services").ask("PATCH", "/old", as_released)
+    for _ in range(2):
+        kubernetes.install("new", **values)
+        kubernetes.install("old", **values)
+        assert (choices("new"), choices("old")) == (["StandardAuthorizer", "direct", "2"], [None, "any", "1"])
+    kubernetes.install("old", "--reuse-values", authorizer=True)
+    assert choices("old") == ["StandardAuthorizer", "any", "1"]
 
 
 def test_upgrade_keeps_the_pods_that_the_controller_added(kubernetes: Kubernetes) -> None:

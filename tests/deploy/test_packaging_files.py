@@ -1,4 +1,4 @@
-"""Reads the files that cannot be built here: container file, compose files, manifests, systemd unit."""
+"""Reads the files that cannot be built here: container file, compose files, systemd unit."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def test_files_copied_by_dockerfile_exist_and_are_not_ignored() -> None:
     for name, rest in dockerfile():
         if name == "COPY" and not rest.startswith("--from"):
             for source in rest.split()[:-1]:
-                assert (TOP / source).exists(), source
+                assert any(TOP.glob(source)), source
                 kept = {line.removeprefix("!") for line in ignored if line.startswith("!")}
                 assert any(source.removeprefix("./").startswith(each) for each in kept), source
 
@@ -86,26 +86,6 @@ def test_compose_files_start_nodes_with_settings_that_stand(file: str) -> None:
         assert config.sprawl_insecure
         assert all(each.advertised_host not in ("", "0.0.0.0") for each in config.endpoints)
     assert len(ids) == len(services)
-
-
-def test_manifests_start_nodes_with_settings_that_stand() -> None:
-    found = {each["kind"]: each for each in yaml.safe_load_all((DEPLOY / "kubernetes/sprawl.yaml").read_text())}
-    pods = found["StatefulSet"]["spec"]
-    [container] = pods["template"]["spec"]["containers"]
-    given = {each["name"]: each.get("value", "") for each in container["env"]}
-    given["SPRAWL_HOST"] = given["SPRAWL_HOST"].replace("$(POD_NAME)", "sprawl-0")
-    given["KAFKA_NODE_ID"] = "0"
-    settings = entrypoint().settings({name: value for name, value in given.items() if name != "SPRAWL_CLUSTER_SECRET"})
-    config = _config(settings)
-    assert config.sprawl_routing.value == "any"
-    assert len(config.seeds) == pods["replicas"] == config.sprawl_expected_nodes
-    grace = pods["template"]["spec"]["terminationGracePeriodSeconds"]
-    assert grace * 1000 > config.sprawl_shutdown_timeout_ms + 5000 + 5000, "the drain, the closing, the preStop sleep"
-    assert pods["template"]["spec"]["securityContext"]["runAsNonRoot"] is True
-    paths = [container[probe]["httpGet"]["path"] for probe in ("startupProbe", "livenessProbe", "readinessProbe")]
-    assert paths == ["/startupz", "/livez", "/readyz"]
-    mounted = {each["name"] for each in container["volumeMounts"]}
-    assert mounted == {"data", "tmp"}
 
 
 def _config(settings: dict[str, str]) -> Any:

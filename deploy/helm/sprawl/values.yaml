@@ -1,10 +1,39 @@
-# Number of nodes. A cluster of three survives the loss of one.
+# Number of pods. A cluster of three survives the loss of one. A change restarts no other pod.
 replicas: 3
+
+# A node uses one core. `auto`: a node for each whole core in `resources`, if each gets 1Gi of memory; one node with
+# autoscaling. Pod 2 runs the nodes 2, 1002, 2002 and so on. A lower number removes no node that has data.
+nodesPerPod: auto
+
+# "0.3" keeps what charts before 0.4 did, where no value says otherwise: routing `any`, no authorizer, one node in a pod.
+# Empty: Helm takes "0.4" for a new release, and keeps the defaults of an existing one. Argo CD and `helm template`
+# cannot see the cluster, and take "0.3": set "0.4" there for a new release.
+defaults: ""
+
+# Name of the services and pods, if the chart is part of another. Empty: the release's name. It cannot change later.
+fullnameOverride: ""
 
 image:
   repository: sprawl
-  tag: latest
+  # Empty: the chart's version.
+  tag: ""
   pullPolicy: IfNotPresent
+# [{name: my-registry}]
+imagePullSecrets: []
+
+# Addresses for clients, at most five. The nodes also use the first one. Add new ones at the end.
+#   name, port   A port of the service RELEASE.
+#   routing      `direct`: clients go on to the pods. `any`: clients stay at the service, and each node answers for all.
+#                Default: direct, but `any` with TLS, because direct needs a certificate that is also valid for
+#                *.RELEASE-nodes.NAMESPACE.svc. After a change, restart the clients.
+#   host         The name that clients outside use. The listener gets its own service, RELEASE-NAME, and routing `any`.
+#   type         Type of that service: LoadBalancer (default), NodePort (`port` is the node port), or ClusterIP for a gateway.
+#   annotations, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy   As in that service.
+#   tlsSecret    A certificate instead of that in `tls`, for a listener with `host`.
+#   insecure     Allows `host` without TLS or without logins.
+listeners:
+  - {name: kafka, port: 9092}
+  # - {name: outside, port: 9094, host: kafka.example.com}
 
 # Kubernetes secret with the cluster's secret under the key `secret`: `head -c 32 /dev/urandom | base64`. Empty: the first
 # pod creates it. For this, the pods may create secrets in their namespace.
@@ -18,9 +47,19 @@ tls:
   clientAuth: none
 
 # First users with passwords: a secret with the key `users`, one NAME:PASSWORD per line. A new cluster reads it once. Later,
-# use `sprawl-admin user`.
+# use `sprawl-admin user`. The user in the first line is the super user, unless `settings` has super.users. In the pods,
+# `sprawl-admin` logs in as the super user, so keep that password in the secret up to date.
 users:
   existingSecret: ""
+
+# true: clients need ACLs. false: each client may do everything. `auto`: true if there are `users`.
+authorizer: auto
+
+# Topics, ACLs, quotas and groups' settings (docs/how-to/topics-in-git.md), as YAML or from `--set-file apply.file=FILE`.
+# The job RELEASE-apply applies them after each install and upgrade. `prune` removes what the file claims and does not list.
+apply:
+  file:
+  prune: false
 
 # The cluster's id, 22 characters. Empty: derived from the release's name and namespace.
 clusterId: ""
@@ -74,3 +113,7 @@ serviceMonitor:
 
 nodeSelector: {}
 tolerations: []
+
+# Merged into the template of the pods. Items of lists are merged by `name`; lists without names are replaced.
+# {spec: {priorityClassName: high, containers: [{name: sprawl, livenessProbe: {timeoutSeconds: 10}}]}}
+podOverlay: {}

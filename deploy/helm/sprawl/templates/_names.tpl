@@ -1,31 +1,33 @@
+{{- define "sprawl.name" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{- define "sprawl.selector" -}}
 app.kubernetes.io/name: sprawl
-app.kubernetes.io/instance: {{ .Release.Name }}
+app.kubernetes.io/instance: {{ include "sprawl.name" . }}
 {{- end }}
 
 {{- define "sprawl.labels" -}}
 {{ include "sprawl.selector" . }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
-helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version | replace "+" "_" }}
 {{- end }}
 
 {{- define "sprawl.secret" -}}
-{{ .Values.existingSecret | default (printf "%s-cluster" .Release.Name) }}
+{{ .Values.existingSecret | default (printf "%s-cluster" (include "sprawl.name" .)) }}
 {{- end }}
 
 {{- /* 16 bytes in URL-safe base64: hexadecimal digits are among its characters, and the last one has four bits to spare. */}}
 {{- define "sprawl.clusterId" -}}
-{{ .Values.clusterId | default (printf "%sA" (printf "%s/%s" .Release.Namespace .Release.Name | sha256sum | trunc 21)) }}
+{{ .Values.clusterId | default (printf "%sA" (printf "%s/%s" .Release.Namespace (include "sprawl.name" .) | sha256sum | trunc 21)) }}
 {{- end }}
 
-{{- define "sprawl.protocol" -}}
-{{ if .Values.users.existingSecret }}SASL_{{ end }}{{ if .Values.tls.existingSecret }}SSL{{ else }}PLAINTEXT{{ end }}
+{{- define "sprawl.serviceHost" -}}
+{{ include "sprawl.name" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
-{{- define "sprawl.seeds" -}}
-{{- range $number := until (int .Values.replicas) -}}
-{{- if $number }},{{ end }}{{ $.Release.Name }}-{{ $number }}.{{ $.Release.Name }}-nodes:9092
-{{- end }}
+{{- define "sprawl.podDomain" -}}
+{{ include "sprawl.name" . }}-nodes.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{- /* The pods need an account of their own to create the secret, to scale, to read their zone, or for a role of the cloud provider. */}}

@@ -1,8 +1,9 @@
+{{- $name := include "sprawl.name" . }}
 {{- if include "sprawl.hasAccount" . }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
   {{- with .Values.serviceAccount.annotations }}
@@ -15,21 +16,21 @@ metadata:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ .Release.Name }}-scale
+  name: {{ $name }}-scale
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [patch], resourceNames: [{{ .Release.Name }}]}
+  - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [patch], resourceNames: [{{ $name }}]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ .Release.Name }}-scale
+  name: {{ $name }}-scale
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}-scale}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-scale}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
 {{- end }}
 {{- if not .Values.existingSecret }}
 ---
@@ -37,7 +38,7 @@ subjects:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  name: {{ .Release.Name }}-secret
+  name: {{ $name }}-secret
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 rules:
@@ -47,15 +48,15 @@ rules:
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  name: {{ .Release.Name }}-secret
+  name: {{ $name }}-secret
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .Release.Name }}-secret}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-secret}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
 {{- end }}
 {{- if include "sprawl.readsNodes" . }}
-{{- $role := printf "%s-%s-zone" .Release.Namespace .Release.Name }}
+{{- $role := printf "%s-%s-zone" .Release.Namespace $name }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -74,5 +75,5 @@ metadata:
     {{- include "sprawl.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ .Release.Name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
 {{- end }}

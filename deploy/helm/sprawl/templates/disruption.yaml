@@ -1,7 +1,8 @@
+{{- $name := include "sprawl.name" . }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 spec:

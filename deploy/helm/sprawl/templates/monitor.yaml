@@ -1,8 +1,9 @@
+{{- $name := include "sprawl.name" . }}
 {{- if .Values.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 spec:
@@ -10,5 +11,7 @@ spec:
     matchLabels:
       {{- include "sprawl.selector" . | nindent 6 }}
   endpoints:
-    - {port: http, path: /metrics, interval: {{ .Values.serviceMonitor.interval }}{{ if .Values.tls.existingSecret }}, scheme: https, tlsConfig: {insecureSkipVerify: true}{{ end }}}
+    {{- range include "sprawl.httpPorts" . | fromYamlArray }}
+    - {port: {{ .name }}, path: /metrics, interval: {{ $.Values.serviceMonitor.interval }}{{ if $.Values.tls.existingSecret }}, scheme: https, tlsConfig: {insecureSkipVerify: true}{{ end }}}
+    {{- end }}
 {{- end }}

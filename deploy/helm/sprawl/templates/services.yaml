@@ -1,21 +1,28 @@
+{{- $name := include "sprawl.name" . }}
+{{- $listeners := include "sprawl.listeners" . | fromYamlArray }}
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}
+  name: {{ $name }}
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
+  annotations:
+    sprawl/defaults: {{ include "sprawl.defaults" . | quote }}
 spec:
   selector:
     {{- include "sprawl.selector" . | nindent 4 }}
   ports:
-    - {name: kafka, port: 9092, targetPort: kafka}
-    - {name: http, port: 9644, targetPort: http}
+    {{- range $at, $_ := concat $listeners (include "sprawl.httpPorts" . | fromYamlArray) }}
+    {{- if not .host }}
+    - {name: {{ quote .name }}, port: {{ .port }}, targetPort: {{ if $at }}{{ quote .name }}{{ else }}9092{{ end }}}
+    {{- end }}
+    {{- end }}
 ---
-# How the nodes find each other, also before they are ready.
+# Gives each pod a name, also before the pod is ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ .Release.Name }}-nodes
+  name: {{ $name }}-nodes
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 spec:
@@ -24,5 +31,30 @@ spec:
   selector:
     {{- include "sprawl.selector" . | nindent 4 }}
   ports:
-    - {name: kafka, port: 9092, targetPort: kafka}
+    - {name: kafka, port: 9092, targetPort: 9092}
     - {name: gossip, port: 9092, targetPort: gossip, protocol: UDP}
+{{- range $listeners }}
+{{- if .host }}
+{{- $type := .type | default "LoadBalancer" }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $name }}-{{ .name }}
+  labels:
+    {{- include "sprawl.labels" $ | nindent 4 }}
+  {{- with .annotations }}
+  annotations:
+    {{- toYaml . | nindent 4 }}
+  {{- end }}
+spec:
+  type: {{ $type }}
+  {{- with pick . "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+  selector:
+    {{- include "sprawl.selector" $ | nindent 4 }}
+  ports:
+    - {name: {{ quote .name }}, port: {{ .port }}, targetPort: {{ quote .name }}{{ if eq $type "NodePort" }}, nodePort: {{ .port }}{{ end }}}
+{{- end }}
+{{- end }}

@@ -1,0 +1,124 @@
+# ruff: noqa: TID251, T201, S603, S606
+"""Runs in the pods of the Helm chart, and adds what the chart cannot know when it is rendered.
+
+    python kubernetes_pod.py start              starts the pod's nodes
+    python kubernetes_pod.py apply FILE FLAGS   applies a file, and tries again while the cluster starts or restarts
+
+Both first write a profile, with which `sprawl-admin` in this pod reaches the cluster as its super user.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives.serialization import Encoding
+from entrypoint import DATA, escaped, with_kafkas_names
+
+from sprawl.admin.client_settings import Profiles, save
+from sprawl.admin.target import profiles_path
+from sprawl.config.access import principals_in
+from sprawl.config.definitions import ConfigError
+from sprawl.config.members import directory_of
+from sprawl.node.initial_users import read_users
+from sprawl.operations.errors import USAGE
+from sprawl.runtime.real import RealRuntime
+from sprawl.security.certificate_principals import subject_of
+from sprawl.server.supervisor import nodes_for_cores
+
+MOUNTS = Path("/etc/sprawl")
+ID_STEP = 1000
+"""The first node of a pod has the pod's number, as in charts with one node for each pod."""
+APPLY_SECONDS = 240
+"""Less than the five minutes for which Helm waits."""
+
+
+def node_variables(env: Mapping[str, str], pods: int) -> dict[str, str]:
+    """Returns the settings that follow from the pod's name and the cluster's size."""
+    release, _, number = env["POD_NAME"].rpartition("-")
+    return {
+        "KAFKA_NODE_ID": number,
+        "SPRAWL_NODE_ID_STEP": str(ID_STEP),
+        "SPRAWL_SEEDS": ",".join(f"{release}-{pod}.{release}-nodes:9092" for pod in range(pods)),
+        "SPRAWL_EXPECTED_NODES": str(pods * int(env["POD_NODES"])),
+        "KAFKA_DEFAULT_REPLICATION_FACTOR": str(min(pods, 3)),
+        "KAFKA_MIN_INSYNC_REPLICAS": "2" if pods >= 3 else "1",
+    }
+
+
+def start_flags(env: Mapping[str, str]) -> list[str]:
+    """Starts at least the nodes that have directories, because their partitions need them."""
+    data_dir, first_id = env.get("KAFKA_LOG_DIRS", DATA), int(env["KAFKA_NODE_ID"])
+    nodes = nodes_for_cores(data_dir, first_id, int(env["POD_NODES"]), ID_STEP)
+    if nodes == 1 and not Path(directory_of(data_dir, first_id)).exists():
+        return []
+    return [f"--nodes={nodes}", "--restart"]
+
+
+def tool_settings(env: Mapping[str, str], mounts: Path) -> dict[str, str]:
+    """Returns a client's settings for the first listener. Raises `ConfigError`."""
+    settings = {}
+    tls, users = mounts / "tls", mounts / "users/users"
+    if tls.exists():
+        # Without an authority, the tool trusts the chain of the nodes' certificate.
+        authorities = [file for file in (tls / "ca.crt", tls / "tls.crt") if file.exists()]
+        settings["ssl.truststore.location"] = ",".join(map(str, authorities))
+        settings["bootstrap.servers"] = env["KAFKA_ADVERTISED_LISTENERS"].split(",")[0].partition("://")[2]
+    if users.exists():
+        passwords = read_users(str(users), RealRuntime())
+        super_users = principals_in(env.get("KAFKA_SUPER_USERS", ""))
+        name = min(passwords, key=lambda name: f"User:{name}" not in super_users, default=None)
+        if name is not None:
+            mechanisms = env["KAFKA_SASL_ENABLED_MECHANISMS"]
+            mechanism = "SCRAM-SHA-256" if "SCRAM-SHA-256" in mechanisms else "SCRAM-SHA-512"
+            settings |= {"sasl.mechanism": mechanism, "sasl.username": name, "sasl.password": passwords[name]}
+    elif tls.exists() and env.get("KAFKA_SSL_CLIENT_AUTH") == "required":
+        settings["ssl.keystore.location"] = f"{tls}/tls.key,{tls}/tls.crt"
+    protocol = ("SASL_" if users.exists() else "") + ("SSL" if tls.exists() else "PLAINTEXT")
+    return {**settings, "security.protocol": protocol}
+
+
+def principal_of(tool: Mapping[str, str], mounts: Path) -> str:
+    """Returns the principal with which the tool logs in. Raises `ConfigError`."""
+    if "sasl.username" in tool:
+        return f"User:{tool['sasl.username']}"
+    if "ssl.keystore.location" not in tool:
+        raise ConfigError("users.existingSecret", None, "needs the key `users`, with NAME:PASSWORD of the super user.")
+    certificate = x509.load_pem_x509_certificate((mounts / "tls/tls.crt").read_bytes())
+    return f"User:{subject_of(certificate.public_bytes(Encoding.DER))}"
+
+
+def retried(attempt: Callable[[], int], seconds: float, pause: float = 5) -> int:
+    """Returns the exit code of the last attempt. A wrong file ends at once, but a refusal may pass with a restart."""
+    deadline = time.monotonic() + seconds
+    while (code := attempt()) not in (0, USAGE) and time.monotonic() < deadline:
+        print(f"not applied; trying again in {pause:g} s", file=sys.stderr)
+        time.sleep(pause)
+    return code
+
+
+def main() -> None:
+    action, *words = sys.argv[1:]
+    env = with_kafkas_names(os.environ)
+    tool = tool_settings(env, MOUNTS)
+    save(Path(profiles_path()), Profiles("pod", {"pod": tool}))
+    if action == "apply":
+        command = ["sprawl-admin", "apply", "--yes", "--output=table", *words]
+        sys.exit(retried(lambda: subprocess.call(command), APPLY_SECONDS))
+    env = node_variables(env, int((MOUNTS / "size/replicas").read_text())) | env
+    if "POD_FIRST_SUPER_USER" in env and not env.get("KAFKA_SUPER_USERS"):
+        env["KAFKA_SUPER_USERS"] = escaped(principal_of(tool, MOUNTS))
+    entrypoint = str(Path(__file__).with_name("entrypoint.py"))
+    os.execve(sys.executable, [sys.executable, entrypoint, *start_flags(env), *words], env)
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except ConfigError as problem:
+        sys.exit(f"cannot start: {problem}")

@@ -1,0 +1,114 @@
+{{- /* Decides what the values leave open. After `helm upgrade --reuse-values`, each value that 0.3.0 lacks is missing. */}}
+
+{{- /* The service remembers the defaults of a release. Without a cluster at hand, `lookup` returns not even an empty list. */}}
+{{- define "sprawl.defaults" -}}
+{{- if .Values.defaults }}{{ .Values.defaults }}
+{{- else }}
+{{- $service := lookup "v1" "Service" .Release.Namespace (include "sprawl.name" .) }}
+{{- if $service }}{{ dig "metadata" "annotations" "sprawl/defaults" "0.3" $service }}
+{{- else if lookup "v1" "Service" .Release.Namespace "" }}0.4
+{{- else }}0.3
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "sprawl.hasLogins" -}}
+{{- if or .Values.users.existingSecret (and .Values.tls.existingSecret (eq .Values.tls.clientAuth "required")) }}true{{ end }}
+{{- end }}
+
+{{- define "sprawl.authorizes" -}}
+{{- if not (kindIs "bool" .Values.authorizer) }}
+{{- if and .Values.users.existingSecret (ne (include "sprawl.defaults" .) "0.3") }}true{{ end }}
+{{- else if .Values.authorizer }}
+{{- if not (include "sprawl.hasLogins" .) }}
+{{- fail "authorizer=true needs logins: set users.existingSecret, or tls.existingSecret and tls.clientAuth=required" }}
+{{- end }}true
+{{- end }}
+{{- end }}
+
+{{- /* A quantity of Kubernetes as a whole number, rounded down. */}}
+{{- define "sprawl.quantity" -}}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- $factors := dict "m" 0.001 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- mulf (trimSuffix $unit (toString .)) (get $factors $unit | default 1) | int64 }}
+{{- end }}
+
+{{- define "sprawl.nodesPerPod" -}}
+{{- $nodes := .Values.nodesPerPod | default "auto" | toString }}
+{{- if ne $nodes "auto" }}
+{{- if and .Values.autoscaling.enabled (ne $nodes "1") }}
+{{- fail "autoscaling adds and removes single nodes: set nodesPerPod=1, or autoscaling.enabled=false" }}
+{{- end }}
+{{- $nodes }}
+{{- else if or .Values.autoscaling.enabled (eq (include "sprawl.defaults" .) "0.3") }}1
+{{- else }}
+{{- $resources := .Values.resources | default dict }}
+{{- $cores := include "sprawl.quantity" (dig "requests" "cpu" (dig "limits" "cpu" 1 $resources) $resources) }}
+{{- $bytes := include "sprawl.quantity" (dig "limits" "memory" "64Gi" $resources) }}
+{{- min $cores (div $bytes 1073741824) 64 | max 1 }}
+{{- end }}
+{{- end }}
+
+{{- define "sprawl.httpPorts" -}}
+{{- range $node := until (include "sprawl.nodesPerPod" . | int) }}
+- {name: http{{ if $node }}-{{ $node }}{{ end }}, port: {{ add 9644 $node }}}
+{{- end }}
+{{- end }}
+
+{{- /*
+The listeners, each also with protocol, routing, podPort, kafkaName and address. Their ports in a pod are 100 apart,
+because each further node takes the next port. The first listener has the name of its protocol, as in earlier charts.
+*/}}
+{{- define "sprawl.listeners" -}}
+{{- $names := list "http" "gossip" "nodes" "plaintext" "ssl" }}
+{{- $ports := list 9644 }}
+{{- $mayGoDirect := and (ne (include "sprawl.defaults" .) "0.3") (not (hasKey (.Values.settings | default dict) "advertised.listeners")) }}
+{{- range $at, $listener := .Values.listeners | default (list (dict "name" "kafka" "port" 9092)) }}
+{{- $encrypts := or .tlsSecret $.Values.tls.existingSecret }}
+{{- if has .name $names }}
+{{- fail (printf "listener %s: this name is taken, choose another one" .name) }}
+{{- else if not .host }}
+{{- if has (int .port) $ports }}{{ fail (printf "listener %s: port %v is taken, choose another one" .name .port) }}{{ end }}
+{{- $ports = append $ports (int .port) }}
+{{- else if not $at }}
+{{- fail (printf "listener %s: the first listener is for the nodes, and has no host. Put {name: kafka, port: 9092} before it" .name) }}
+{{- else if eq (.routing | default "any") "direct" }}
+{{- fail (printf "listener %s: clients outside cannot reach single pods. Remove `routing: direct`" .name) }}
+{{- else if not (or .insecure (and $encrypts (include "sprawl.hasLogins" $))) }}
+{{- fail (printf "listener %s would be open to the outside: set tls.existingSecret and users.existingSecret, or accept the risk with `insecure: true`" .name) }}
+{{- end }}
+{{- $names = append $names .name }}
+{{- $protocol := print (empty $.Values.users.existingSecret | ternary "" "SASL_") (empty $encrypts | ternary "PLAINTEXT" "SSL") }}
+- {{ dict
+      "protocol" $protocol
+      "routing" (and $mayGoDirect (not .host) (not $encrypts) | ternary "direct" "any")
+      "podPort" (add 9092 (mul $at 100))
+      "kafkaName" (eq $at 0 | ternary $protocol (upper .name))
+      "address" (printf "%s:%v" (.host | default (include "sprawl.serviceHost" $)) .port)
+    | merge (deepCopy $listener) | toJson }}
+{{- end }}
+{{- end }}
+
+{{- /* Merges `overlay` into `base`, in place. A null removes a field. Items of lists are merged by their names. */}}
+{{- define "sprawl.overlay" -}}
+{{- range $key, $new := .overlay }}
+{{- $old := get $.base $key }}
+{{- if kindIs "invalid" $new }}
+{{- $_ := unset $.base $key }}
+{{- else if and (kindIs "map" $old) (kindIs "map" $new) }}
+{{- include "sprawl.overlay" (dict "base" $old "overlay" $new) }}
+{{- else if and (kindIs "slice" $old) (kindIs "map" (first $old)) (hasKey (first $old) "name") }}
+{{- $byName := dict }}
+{{- range $old }}{{ $_ := set $byName .name . }}{{ end }}
+{{- range $new }}
+{{- if hasKey $byName (required (printf "podOverlay: each item of %s needs a name" $key) .name) }}
+{{- include "sprawl.overlay" (dict "base" (get $byName .name) "overlay" .) }}
+{{- else }}
+{{- $_ := set $.base $key (append (get $.base $key) .) }}
+{{- end }}
+{{- end }}
+{{- else }}
+{{- $_ := set $.base $key $new }}
+{{- end }}
+{{- end }}
+{{- end }}
