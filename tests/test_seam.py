@@ -69,6 +69,7 @@ SHELL = {
 SHELL |= {
     "sprawl/server/start_command.py",
     "sprawl/server/data_directory.py",
+    "sprawl/server/first_member.py",
     "sprawl/server/supervisor.py",
     "sprawl/server/child.py",
     "sprawl/server/node_status.py",

@@ -174,7 +174,7 @@ def start(
     if nodes == "auto" and has_single_node(loaded.config):
         typer.echo(
             f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "
-            "cores, join with an empty directory, and drain this node.",
+            "cores, start it once with their number: --nodes N.",
             err=True,
         )
         nodes = None

@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from sprawl.storage.salvage import LogLoss
 
 _NODE_DIRECTORY: Final = r"node-([0-9]+)"
+MOVING: Final = ".moving"
+"""Ends the name of a node's directory while `first_member.py` fills it."""
 
 
 def prepare(
@@ -50,7 +52,8 @@ def prepare(
     Raises `ConfigError`, `OSError`.
     """
     runtime = RealRuntime()
-    with _locked(config, runtime):
+    check_single(config)
+    with locked(config, runtime):
         missing = _missing_secret(config, runtime, secret)
         with closing(open_kept_twice(runtime, config.data_dir)) as state:
             if levels and identity_in(state) is None:
@@ -75,12 +78,12 @@ def prepare_all(
     `base` holds the settings from which `members` were derived. Raises `ConfigError`, `OSError`.
     """
     runtime = RealRuntime()
-    if has_state(runtime, base.data_dir):
+    if must_move(base):
         raise ConfigError(
             "log.dirs",
             base.data_dir,
             f"holds the data of one node; several use {directory_of(base.data_dir, members[0].id)} and so on. "
-            "Use another directory, or start without --nodes.",
+            "Use another directory, or let `sprawl start --nodes N` move the node there.",
         )
     known = [found for found in (_identity_at(one, runtime) for one in members) if found is not None]
     if not known and not cluster_id and base.seeds:
@@ -104,7 +107,33 @@ def prepare_all(
 
 def has_single_node(config: BrokerConfig) -> bool:
     """Returns True if the data directory is that of one node, and not the parent of the directories of several."""
-    return has_state(RealRuntime(), config.data_dir)
+    runtime = RealRuntime()
+    return has_state(runtime, config.data_dir) and moving_node(config.data_dir, runtime) is None
+
+
+def must_move(config: BrokerConfig) -> bool:
+    """Returns True if the files of a single node are in the way of several nodes."""
+    runtime = RealRuntime()
+    return has_state(runtime, config.data_dir) or moving_node(config.data_dir, runtime) is not None
+
+
+def moving_node(parent: str, runtime: Runtime) -> int | None:
+    """Returns the id of the node whose move into a directory of its own was interrupted."""
+    return min(_ids_below(parent, runtime, MOVING), default=None)
+
+
+def check_single(config: BrokerConfig) -> None:
+    """Keeps a single node out of the directory of several. Raises `ConfigError`, `OSError`."""
+    runtime, top = RealRuntime(), config.data_dir
+    _check_not_moving(top, runtime)
+    if not has_state(runtime, top) and (below := directories_below(top, runtime)):
+        raise ConfigError("log.dirs", top, f"holds the data of several nodes. Add --nodes {len(below)}.")
+
+
+def _check_not_moving(top: str, runtime: Runtime) -> None:
+    if (node_id := moving_node(top, runtime)) is not None:
+        reason = f"the move to {directory_of(top, node_id)} was interrupted. `sprawl start --nodes N` completes it."
+        raise ConfigError("log.dirs", top, reason)
 
 
 def with_ids_of_directories(config: BrokerConfig) -> BrokerConfig:
@@ -118,12 +147,12 @@ def must_join(config: BrokerConfig) -> bool:
     runtime = RealRuntime()
     if not config.seeds or not runtime.files.exists(config.secret_file):
         return False
-    return not has_state(runtime, config.data_dir) and not _directories_below(config.data_dir, runtime)
+    return not has_state(runtime, config.data_dir) and not directories_below(config.data_dir, runtime)
 
 
-def _ids_below(parent: str, runtime: Runtime) -> list[int]:
+def _ids_below(parent: str, runtime: Runtime, suffix: str = "") -> list[int]:
     names = runtime.files.list(parent) if runtime.files.exists(parent) else []
-    return [int(match[1]) for name in names if (match := re.fullmatch(_NODE_DIRECTORY, name))]
+    return [int(match[1]) for name in names if (match := re.fullmatch(_NODE_DIRECTORY + re.escape(suffix), name))]
 
 
 def check_startable(config: BrokerConfig) -> None:
@@ -137,7 +166,7 @@ def check_startable(config: BrokerConfig) -> None:
     if runtime.files.exists(config.secret_file):
         secret_in(_read(runtime, config.secret_file), config.secret_file)
         return
-    with _locked(config, runtime):
+    with locked(config, runtime):
         if missing := _missing_secret(config, runtime, None):
             runtime.files.write_atomic(config.secret_file, missing)
 
@@ -147,29 +176,31 @@ def accept_losses(config: BrokerConfig, *, dry_run: bool) -> list[LogLoss]:
     from sprawl.storage.salvage import salvage_logs
 
     runtime = RealRuntime()
+    _check_not_moving(config.data_dir, runtime)
     if not has_state(runtime, config.data_dir):
         raise ConfigError("log.dirs", config.data_dir, "has no node's data. With --nodes, name the directory of one.")
     _check_owner(config.data_dir)
-    with _locked(config, runtime), closing(runtime):
+    with locked(config, runtime), closing(runtime):
         return run(salvage_logs(runtime, config.data_dir, dry_run=dry_run))
 
 
 def directories_of_machine(config: BrokerConfig) -> list[str]:
     """Returns the directories of all nodes of this machine. Raises `ConfigError`, `OSError`."""
     runtime, top = RealRuntime(), config.data_dir
+    _check_not_moving(top, runtime)
     if has_state(runtime, top):
         directories, path = [top], Path(top).resolve()
-        if re.fullmatch(_NODE_DIRECTORY, path.name) and len(_directories_below(str(path.parent), runtime)) > 1:
+        if re.fullmatch(_NODE_DIRECTORY, path.name) and len(directories_below(str(path.parent), runtime)) > 1:
             reason = f"is one of several nodes. Name {path.parent}, and move the directories of lost nodes out of it."
             raise ConfigError("log.dirs", top, reason)
-    elif not (directories := _directories_below(top, runtime)):
+    elif not (directories := directories_below(top, runtime)):
         raise ConfigError("log.dirs", top, "has no node's data. Name the directory that `sprawl start` had.")
     for directory in directories:
         _check_owner(directory)
     return directories
 
 
-def _directories_below(parent: str, runtime: Runtime) -> list[str]:
+def directories_below(parent: str, runtime: Runtime) -> list[str]:
     directories = (directory_of(parent, node_id) for node_id in sorted(_ids_below(parent, runtime)))
     return [directory for directory in directories if has_state(runtime, directory)]
 
@@ -198,7 +229,7 @@ def private_files() -> Iterator[None]:
 
 
 @contextmanager
-def _locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
+def locked(config: BrokerConfig, runtime: Runtime) -> Iterator[None]:
     """Creates and locks the directory. Files made in it are accessible to their owner only."""
     with private_files():
         runtime.files.make_dirs(config.data_dir)
@@ -230,7 +261,7 @@ def _missing_secret(config: BrokerConfig, runtime: Runtime, secret: bytes | None
 def _identity_at(config: BrokerConfig, runtime: Runtime) -> Identity | None:
     if not has_state(runtime, config.data_dir):
         return None
-    with _locked(config, runtime), closing(open_kept_twice(runtime, config.data_dir)) as state:
+    with locked(config, runtime), closing(open_kept_twice(runtime, config.data_dir)) as state:
         return identity_in(state)
 
 

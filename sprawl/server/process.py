@@ -37,7 +37,7 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real import run as run_on_loop
 from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import unless_stopped
-from sprawl.server.data_directory import check_startable, must_join
+from sprawl.server.data_directory import check_single, check_startable, must_join
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -78,6 +78,7 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
     if not IS_COMPILED:
         log.info("this build is not compiled, so small batches take more CPU time: install a compiled wheel")
     try:
+        check_single(config)
         if must_join(config):
             from sprawl.server.joining import join  # only the first start needs it
 

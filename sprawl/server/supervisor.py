@@ -23,6 +23,7 @@ import sys
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
@@ -37,7 +38,7 @@ from sprawl.reporting.service_manager import ServiceManager, watchdog_seconds
 from sprawl.runtime.pauses import Backoff, set_within
 from sprawl.runtime.real.network import notifier
 from sprawl.runtime.tasks import cancel_all
-from sprawl.server.data_directory import must_join, prepare_all, with_ids_of_directories
+from sprawl.server.data_directory import must_join, must_move, prepare_all, with_ids_of_directories
 from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, NodeStatusPipe
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
@@ -59,6 +60,8 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
     logs.configure(loaded.config.sprawl_log_level)
     restart = restart or nodes == "auto"
     try:
+        if must_move(loaded.config) and not _in_child(partial(_move, loaded.config, nodes)):
+            return 1
         config = with_ids_of_directories(loaded.config)
         if must_join(config):
             from sprawl.server.joining import join  # only the first start needs it
@@ -75,7 +78,7 @@ def run(loaded: Loaded, nodes: int | Literal["auto"], *, restart: bool = False) 
     if len(members[0].controller_endpoints) < len(config.controller_endpoints):
         told = "controller listeners stay closed: their ports must be %d apart from those of the other listeners"
         log.warning(told, nodes)
-    if not _prepared(config, members):
+    if not _in_child(partial(_prepare, config, members)):
         return 1
     return asyncio.run(Supervisor(members, restart=restart).run())
 
@@ -252,28 +255,42 @@ class Supervisor:
             self._write(prefix + rest + b"\n")
 
 
-def _prepared(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
+def _in_child(prepare: Callable[[], bool]) -> bool:
     """Prepares the directories in a separate process, so that the memory for it is freed."""
     preparing = os.fork()
     if preparing:
         return os.waitstatus_to_exitcode(os.waitpid(preparing, 0)[1]) == 0
     done = False
     try:
-        done = _prepare(config, members)
+        done = prepare()
+    except (ConfigError, OSError) as problem:
+        log.error("cannot start: %s", problem)
     except BaseException:  # the child process must never continue as the parent
         log.exception("data directories not prepared; this is a bug")
     finally:
         os._exit(0 if done else 1)
 
 
-def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
-    try:
-        first, *_ = prepare_all(config, members)
-    except (ConfigError, OSError) as problem:
-        log.error("cannot start: %s", problem)
+def _move(config: BrokerConfig, nodes: int | Literal["auto"]) -> bool:
+    """Checks the ports first, because the move is not undone."""
+    from sprawl.server.first_member import become_first_member  # only one start needs it
+
+    count = cores() if nodes == "auto" else nodes
+    if not _has_ports(members_of(config, count, "")):
         return False
+    become_first_member(config, count)
+    return True
+
+
+def _has_ports(members: Sequence[BrokerConfig]) -> bool:
     if taken := ports_in_use(members):
         log.error("cannot start: %s in use by another process. %s", taken, OTHER_PORTS)
+    return not taken
+
+
+def _prepare(config: BrokerConfig, members: Sequence[BrokerConfig]) -> bool:
+    first, *_ = prepare_all(config, members)
+    if not _has_ports(members):
         return False
     log.info("cluster %s: %d nodes below %s", first.cluster_id, len(members), config.data_dir)
     another = directory_of(config.data_dir, member_id(config, len(members)))

@@ -17,8 +17,11 @@ from pathlib import Path
 import pytest
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.config.definitions import ConfigError
 from sprawl.config.members import members_of
 from sprawl.runtime.pauses import Backoff
+from sprawl.server.data_directory import prepare, prepare_all
+from sprawl.server.first_member import become_first_member
 from sprawl.server.supervisor import Supervisor, cores, nodes_for_cores, ports_in_use
 from tests.test_start import BIN, START_SECONDS, STOP_SECONDS, Process, run
 from tools.ports import free_ports
@@ -353,10 +356,10 @@ def test_backoff_grows_to_a_limit_and_starts_over_after_a_long_life() -> None:
 def cluster(tmp_path: Path) -> Iterator[Callable[..., Process]]:
     made: list[Process] = []
 
-    def start(*arguments: str) -> Process:
+    def start(*arguments: str, nodes: tuple[str, ...] = ("--nodes", "2")) -> Process:
         kafka, http = free_ports(2), free_ports(2)
         log = tmp_path / "log"
-        command = [str(BIN / "sprawl"), "start", "--nodes", "2", "--data-dir", str(tmp_path / "d"), *arguments]
+        command = [str(BIN / "sprawl"), "start", *nodes, "--data-dir", str(tmp_path / "d"), *arguments]
         command += ["--listeners", f"PLAINTEXT://127.0.0.1:{kafka}", "--http", f"127.0.0.1:{http}"]
         with log.open("w") as file:
             child = subprocess.Popen(command, stdout=file, stderr=file, stdin=subprocess.DEVNULL, text=True)
@@ -410,8 +413,38 @@ def test_real_nodes_stop_cleanly_once_their_parent_was_killed(cluster: Callable[
     wait_until(parent, lambda: run("sprawl", *command).returncode == 0)  # it is refused while a node is running
 
 
-def test_a_directory_of_one_node_is_not_taken_for_several(tmp_path: Path) -> None:
-    assert run("sprawl", "format", "--data-dir", str(tmp_path)).returncode == 0
-    refused = run("sprawl", "start", "--nodes", "2", "--data-dir", str(tmp_path))
-    assert refused.returncode == 1
-    assert "holds the data of one node" in refused.stderr
+def test_single_node_becomes_the_first_of_several(cluster: Callable[..., Process], tmp_path: Path) -> None:
+    top = tmp_path / "d"
+    single = cluster(nodes=())
+    wait_until(single, lambda: "ready in" in single.said())
+    assert run("sprawl-admin", "-b", f"127.0.0.1:{single.kafka}", "topic", "create", "node", "-p", "3").returncode == 0
+    with pytest.raises(ConfigError, match="a running node is using"):
+        become_first_member(BrokerConfig.of({"log.dirs": str(top)}), 2)
+    assert single.stop() == 0
+    (top / "tables").mkdir()
+    with pytest.raises(ConfigError, match=f"Set sprawl.table.url=file://{top}/tables"):
+        become_first_member(BrokerConfig.of({"log.dirs": str(top)}), 2)
+    (top / "server.properties").write_text(f"sprawl.table.url=file://{top}/tables")
+    parent = cluster("--config", str(top / "server.properties"))
+    wait_for_nodes(parent)
+    assert run("sprawl-admin", "-b", f"127.0.0.1:{parent.kafka + 1}", "topic", "describe", "node").returncode == 0
+    assert parent.stop() == 0, parent.said()
+    names = {path.name for path in top.iterdir()}
+    assert names == {".lock", "tables", "cluster.secret", "node-1", "node-2", "server.properties"}
+    refused = cluster(nodes=())
+    assert refused.child.wait(START_SECONDS) == 1
+    assert "Add --nodes 2" in refused.said()
+    for directory, reason in (("node-1", "the cluster has a node 2"), ("node-2", "Add --node-id 2")):
+        with pytest.raises(ConfigError, match=reason):
+            become_first_member(BrokerConfig.of({"log.dirs": str(top / directory)}), 2)
+
+
+def test_interrupted_move_keeps_a_single_node_out_until_it_is_completed(tmp_path: Path) -> None:
+    config = BrokerConfig.of({"log.dirs": str(tmp_path)})
+    identity = prepare(config)
+    (tmp_path / "node-1.moving").mkdir()
+    (tmp_path / "node.sqlite").rename(tmp_path / "node-1.moving" / "node.sqlite")
+    with pytest.raises(ConfigError, match="was interrupted"):
+        prepare(config)
+    become_first_member(config, 2)
+    assert prepare_all(config, members_of(config, 2, ""))[0] == identity
