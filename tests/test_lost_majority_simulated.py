@@ -14,7 +14,8 @@ from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.survivors import PartitionFate, former_replicas, given_up_directories
+from sprawl.quorum.survivors import PartitionFate, given_up_directories
+from sprawl.quorum.wanted_replicas import all_wanted
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
@@ -175,7 +176,7 @@ def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas
             disaster.cluster.prepare(member)
             member.start()
             disaster.names.append(member.name)
-        await until(lambda: not former_replicas(disaster.image) and len(quorum_of(disaster.survivor).voters) == 3)
+        await until(lambda: not any(all_wanted(disaster.image)) and len(quorum_of(disaster.survivor).voters) == 3)
         await until(
             lambda: all(len(part.isr) == 3 for topic in disaster.image.topics.values() for part in topic.partitions)
         )

@@ -27,7 +27,7 @@ from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import EventRecord, read_events
 from sprawl.operations.layout import Placed
 from sprawl.quorum.image import EVENTS_TOPIC, FORMER_REPLICAS
-from sprawl.quorum.survivors import former_replicas_of
+from sprawl.quorum.wanted_replicas import former_replicas_of
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, topic
 

@@ -19,8 +19,11 @@ from sprawl.contract.fields import Spec
 from sprawl.contract.partitions import ReplicaCount, ReplicaPlan
 from sprawl.contract.schemas import SchemaMessage, TopicSchema
 from sprawl.contract.topics import (
+    GROW_TOPICS,
     ActiveTopic,
     DescribedPartition,
+    GrowingTopic,
+    GrowthOrder,
     LocatedSegment,
     PartitionCount,
     PartitionDetails,
@@ -88,6 +91,11 @@ class TopicRoutes(HttpRoutes):
             raise Problem(400, "`replicas` and `replication_factor` differ: give only `replicas`")
         created = await create_topic(self._cluster.of(call.caller), body, only_check=body.validate_only)
         return TopicSummary(**structs.asdict(created), internal=False, replication_factor=created.replicas)
+
+    @route("POST", "/v1/topic-growth", problems=(404, 422, 501))
+    async def grow_topics(self, call: ApiCall, body: GrowthOrder) -> list[GrowingTopic]:
+        """Give topics a replica on each machine, up to `replicas`, now and as machines join."""
+        return await self._cluster.calls.ask_controller(GROW_TOPICS, body, call.caller)
 
     @route("GET", "/v1/topics/{topic}", problems=(404,))
     async def describe_topic(self, call: ApiCall, topic: str) -> TopicDetails:

@@ -265,7 +265,8 @@ class BrokerConfig(
     default_replication_factor: int = setting(
         INT,
         1,
-        "Number of replicas of a new topic, if the request does not specify it. -1: each request must specify it.",
+        "Replicas of a new topic whose request names no number. Unless it is set, such topics get one for each "
+        "machine, up to 3, also when machines join later. -1: each request must name a number.",
         at_least(-1),
     )
     sprawl_topic_replicas_min: int = setting(
@@ -432,6 +433,11 @@ class BrokerConfig(
     @property
     def id_given(self) -> bool:
         return "node.id" in self.given or self.broker_id >= 0
+
+    @property
+    def names_replicas(self) -> bool:
+        """False if the replicas of new topics follow the number of machines."""
+        return "default.replication.factor" in self.given
 
     @property
     def data_dir(self) -> str:

@@ -22,6 +22,7 @@ def pitfalls(config: BrokerConfig) -> Iterator[str]:
         yield (
             f"default.replication.factor={config.default_replication_factor} is below sprawl.topic.replicas.min="
             f"{config.sprawl_topic_replicas_min}: a new topic is refused unless its request names more replicas"
+            f"{'' if config.names_replicas else ', or the cluster has enough machines'}"
         )
     for principal in sorted(principals_in(config.super_users)):
         if _SECOND_PRINCIPAL.search(principal):

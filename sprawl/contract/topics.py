@@ -9,8 +9,8 @@ from uuid import UUID
 
 from msgspec import UNSET, Struct, field
 
-from sprawl.contract.calls import NodeCall
-from sprawl.contract.fields import INT16, INT32, Omittable, Spec
+from sprawl.contract.calls import CONTROLLER, NodeCall
+from sprawl.contract.fields import INT16, INT32, Omittable, OnlyPlan, Spec
 
 TopicId = Annotated[UUID, "Topic id, a UUID."]
 TopicMark = Literal["compacted", "protected", "validated", "delayed", "diskless", "tiered", "table", "mirror"]
@@ -224,3 +224,23 @@ class SegmentsQuery(OneTopic):
 
 
 SEGMENTS: Final = NodeCall[SegmentsQuery, list[LocatedSegment]]("segments")
+
+
+WANTED_REPLICAS: Final = 3
+"""The replicas of a topic that names no number, once there are so many machines."""
+
+
+class GrowthOrder(Struct, omit_defaults=True):
+    topics: Annotated[list[str], "Default: all but internal and diskless topics."] = field(default_factory=list)
+    replicas: Annotated[int, "Wanted number of replicas.", Spec(2, INT16)] = WANTED_REPLICAS
+    plan: OnlyPlan = False
+
+
+class GrowingTopic(Struct):
+    name: str
+    partitions: int
+    replicas: Annotated[int, "Present number of replicas."]
+    wanted: Annotated[int, "Number of replicas once there are so many machines."]
+
+
+GROW_TOPICS: Final = NodeCall[GrowthOrder, list[GrowingTopic]]("grow-topics", answered_by=CONTROLLER)

@@ -275,9 +275,7 @@ class MetadataHandlers(ApiHandlers):
         return WantedTopic(
             name,
             partitions=broker.num_partitions if "num.partitions" in broker.given else DEFAULT,
-            replication_factor=(
-                broker.default_replication_factor if "default.replication.factor" in broker.given else DEFAULT
-            ),
+            replication_factor=broker.default_replication_factor if broker.names_replicas else DEFAULT,
         )
 
     def _note_unmade(self, context: RequestContext, names: Sequence[str]) -> None:

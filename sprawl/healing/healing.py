@@ -10,7 +10,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
   controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync.
-- Topics that lost replicas with most or all machines get them again as nodes join (`quorum/survivors.py`).
+- Topics that wait for more replicas get them as nodes join (`quorum/wanted_replicas.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
 chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
@@ -19,9 +19,10 @@ chooses the target nodes (`placement/dht.py`). If their disks are full or slow, 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import islice
+from typing import Final
 from uuid import UUID
 
 from sprawl.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
@@ -32,11 +33,16 @@ from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataI
 from sprawl.quorum.leadership import all_partitions
 from sprawl.quorum.records import NO_LEADER
 from sprawl.quorum.slow_disks import stepped_aside
-from sprawl.quorum.survivors import former_replicas, recovered_nodes
+from sprawl.quorum.survivors import recovered_nodes
 from sprawl.quorum.topic_changes import placeable
+from sprawl.quorum.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, all_wanted, machine_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Label = Callable[[BrokerImage], str]
+_GROWTH_REASONS: Final = {
+    Shortage.RECOVERY: "had {} replicas before the cluster was recovered",
+    Shortage.MACHINES: "wants {} replicas, and a machine has none",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,13 +70,13 @@ class SetMinInSync:
 
 
 @dataclass(frozen=True, slots=True)
-class ForgetFormerReplicas:
-    """Ends the growth of a topic that has as many replicas as before a recovery, or is deleted."""
+class EndGrowth:
+    """Removes the notes of topics that have their wanted replicas, or are deleted."""
 
-    topic_id: UUID
+    notes: tuple[WantedReplicas, ...]
 
 
-HealingAction = MovePartition | SetRamp | SetMinInSync | ForgetFormerReplicas
+HealingAction = MovePartition | SetRamp | SetMinInSync | EndGrowth
 
 
 class Healing:
@@ -111,6 +117,13 @@ class Healing:
         """Returns the actions to take now. Nodes in `full` have no disk space for further replicas."""
         if image is self._settled:
             return []
+        actions = self._placement(image, now, full)
+        if over := tuple(islice((wanted for wanted in all_wanted(image) if wanted.is_over(image)), NOTES_AT_ONCE)):
+            self._settled = None
+            actions.append(EndGrowth(over))
+        return actions
+
+    def _placement(self, image: MetadataImage, now: float, full: Collection[int]) -> list[HealingAction]:
         self._note_away(image, now)
         if settings := list(self._own_settings(image)):
             return list(settings)
@@ -129,8 +142,8 @@ class Healing:
             return []
         if own := self._own_topics(image, gone)[: self._at_once - moving]:
             return list(own)
-        if regrowth := list(islice(self._regrowth(image, gone, full), self._at_once - moving)):
-            return regrowth
+        if growth := list(islice(self._growth(image, gone, full), self._at_once - moving)):
+            return list(growth)
         leaving = gone | {broker for broker in image.brokers if self._weight_in(image, broker) == 0}
         leaving |= {
             replica for partition in partitions.values() for replica in partition.replicas
@@ -176,33 +189,32 @@ class Healing:
             _move(image, move) for move in fit_replicas(own, self._candidates(image, gone), active, self._own_replicas)
         ]
 
-    def _regrowth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[HealingAction]:
-        """Adds no second replica to the machine that survived, because that would only fill its disk."""
-        wanted = former_replicas(image)
-        if not wanted:
-            return
-        candidates, recovered = self._candidates(image, gone), recovered_nodes(image)
+    def _growth(self, image: MetadataImage, gone: set[int], full: Collection[int]) -> Iterator[MovePartition]:
+        """Adds no second replica to a machine that survived, because that would only fill its disk."""
+        candidates = self._candidates(image, gone)
         unfit = {*full, *stepped_aside(image)}
         fit = [
             node for node in candidates if node.weight > 0 and image.brokers[node.id].active and node.id not in unfit
         ]
-        newcomers = [node for node in fit if node.id not in recovered]
+        recovered = recovered_nodes(image)
+        places: dict[Shortage, Mapping[int, Hashable]] = {
+            Shortage.RECOVERY: {node: recovered if node in recovered else node for node in image.brokers},
+            Shortage.MACHINES: {broker.id: machine_of(broker) for broker in image.brokers.values()},
+        }
         held = Counter(node for _, partition in all_partitions(image) for node in partition.replicas)
-        for topic_id, count in wanted.items():
-            topic = image.topics_by_id.get(topic_id)
-            if topic is None or all(len(Move.of(partition).original) >= count for partition in topic.partitions):
-                yield ForgetFormerReplicas(topic_id)
+        growing: set[tuple[UUID, int]] = set()  # a topic may have two notes
+        for wanted in all_wanted(image):
+            topic = image.topics_by_id.get(wanted.topic_id)
+            if topic is None:
                 continue
             for partition in topic.partitions:
-                old = partition.replicas
-                if Move.of(partition).under_way or partition.leader == NO_LEADER:
+                old, key = partition.replicas, (topic.id, partition.index)
+                if Move.of(partition).under_way or partition.leader == NO_LEADER or key in growing:
                     continue
-                present = [node for node in candidates if node.id in old]
-                if coming := best_homes(
-                    fit if recovered.isdisjoint(old) else newcomers, present, count - len(old), held
-                ):
-                    reason = f"had {count} replicas before the cluster was recovered"
-                    yield MovePartition(Reassignment(topic.name, partition.index, old + coming), old, reason)
+                if (new := _grown(old, wanted.count, places[wanted.shortage], candidates, fit, held)) != old:
+                    growing.add(key)
+                    reason = _GROWTH_REASONS[wanted.shortage].format(wanted.count)
+                    yield MovePartition(Reassignment(topic.name, partition.index, new), old, reason)
 
     def _crowded(
         self, image: MetadataImage, still: Mapping[tuple[UUID, int], PartitionImage], leaving: set[int], *, moving: bool
@@ -281,6 +293,24 @@ def _moves_to_gone_nodes(
         if lost and not set(before).isdisjoint(partition.isr):
             reassignment = Reassignment(image.topics_by_id[topic_id].name, index, before)
             yield MovePartition(reassignment, partition.replicas, f"node {lost[0]} left before it had a copy")
+
+
+def _grown(
+    replicas: tuple[int, ...],
+    count: int,
+    places: Mapping[int, Hashable],
+    candidates: list[dht.Candidate],
+    fit: list[dht.Candidate],
+    held: Counter[int],
+) -> tuple[int, ...]:
+    """Adds `fit` nodes until there are `count` replicas, but no node whose place has a replica."""
+    while len(replicas) < count:
+        taken = {places.get(node) for node in replicas}
+        free = [node for node in fit if places[node.id] not in taken]
+        if not free:
+            break
+        replicas += best_homes(free, [node for node in candidates if node.id in replicas], 1, held)
+    return replicas
 
 
 def _elsewhere(

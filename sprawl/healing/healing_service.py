@@ -14,13 +14,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.events.event_log import EventLog
-from sprawl.healing.healing import ForgetFormerReplicas, Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
+from sprawl.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.replication import MIN_IN_SYNC
 from sprawl.quorum.brokers import RAMP
 from sprawl.quorum.controller import Controller
 from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.survivors import forget_former_replicas
+from sprawl.quorum.wanted_replicas import wanted_of
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -110,8 +110,11 @@ class HealingService:
                     await self._move(action)
                 case SetRamp():
                     await self._ramp(action)
-                case ForgetFormerReplicas():
-                    await self._quorum.propose([forget_former_replicas(action.topic_id)])
+                case EndGrowth():
+                    image = self._quorum.proposed  # `topic grow` may have replaced a note since the decision
+                    await self._quorum.propose(
+                        [note.end() for note in action.notes if note in wanted_of(image, note.topic_id)]
+                    )
                 case SetMinInSync():
                     await self._controller.set_config(ConfigKind.TOPIC, action.topic, MIN_IN_SYNC, action.value)
                     log.info("%s: min.insync.replicas set to %s", action.topic, action.value or "the broker's default")

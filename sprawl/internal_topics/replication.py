@@ -1,8 +1,7 @@
 """Chooses the replication factor and `min.insync.replicas` of the cluster's internal topics.
 
 Internal topics are created at the first write, often while there is only one node. Nodes that join later get further
-replicas. A drained node is emptied even if a replica has no other node to go to. Topics of users keep their replication
-factor, as in Kafka.
+replicas. A drained node is emptied even if a replica has no other node to go to.
 
 With three replicas, two must have a record before it is acknowledged. With fewer replicas the broker's default applies,
 so that one node may be down.

@@ -23,6 +23,7 @@ from sprawl.links.topic_settings import SourceSettings, read_settings, why_unkno
 from sprawl.links.watcher import check_source, source_topic, topics_to_follow
 from sprawl.quorum.image import MetadataImage
 from sprawl.quorum.topic_changes import Ground
+from sprawl.quorum.wanted_replicas import default_replicas
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation
@@ -252,7 +253,7 @@ async def _room(ground: Ground, nodes: BrokerRequests) -> int | None:
         except ClientError as problem:
             raise ApiError(ErrorCode.BROKER_NOT_AVAILABLE, f"node {node} does not tell its space: {problem}") from None
         free += [directory.usable_bytes for directory in answer.results if directory.usable_bytes >= 0]
-    replicas = min(max(ground.broker.default_replication_factor, 1), len(active))
+    replicas = min(max(default_replicas(ground.image, ground.broker), 1), len(active))
     return min(free) * len(active) // replicas if free else None
 
 

@@ -14,8 +14,10 @@ from sprawl.contract.balancer import (
     PLAN_MOVES,
     UNDO_MOVES,
 )
+from sprawl.contract.topics import GROW_TOPICS
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
+from sprawl.healing.growth_orders import GrowthOrders
 from sprawl.healing.healing import Healing
 from sprawl.healing.healing_service import HealingService
 from sprawl.intelligence.balancer.orders import Orders
@@ -63,6 +65,7 @@ class BalancerFeature(NodeFeature):
             self.scaling.looked,
         )
         orders = Orders(self.service, self.scaling, metadata.authorizer)
+        metadata.calls.serve(GROW_TOPICS, GrowthOrders(controller, metadata.authorizer, metadata.audit).grow)
         metadata.calls.serve(BALANCER_STATE, orders.state)
         metadata.calls.serve(PLAN_MOVES, orders.plan)
         metadata.calls.serve(PAUSE, orders.pause)

@@ -27,7 +27,7 @@ from sprawl.quorum.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, Conf
 from sprawl.quorum.machines import machine_key
 from sprawl.quorum.mirrors import LINK, RETENTION
 from sprawl.quorum.settings import ClusterSettings
-from sprawl.quorum.survivors import former_replicas_of
+from sprawl.quorum.wanted_replicas import former_replicas_of
 
 
 class ConfigSource(IntEnum):

@@ -17,6 +17,7 @@ from sprawl.quorum.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.quorum.leadership import RulesOf, all_partitions, changed, is_active
 from sprawl.quorum.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.quorum.slow_disks import stepped_aside
+from sprawl.quorum.wanted_replicas import wanted_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 
@@ -146,6 +147,8 @@ def reassign(image: MetadataImage, request: Reassignment, rules_of: RulesOf) -> 
     if record is None:
         return []
     _give_directories(image, record)
+    if len(move.target) < len(before.original):  # otherwise healing would add the removed replicas again
+        return [record, *(wanted.end() for wanted in wanted_of(image, topic.id))]
     return [record]
 
 

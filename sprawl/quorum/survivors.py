@@ -4,7 +4,7 @@ Pure: the newest image of the survivors and their replicas in, the next image an
 
 - The lost nodes are unregistered, and their directories are given up for good (`wire/given_up.py`).
 - Each partition keeps only its surviving replicas, so that it takes records at once. A note has the former number of
-  replicas, until new nodes have them (`healing/healing.py`).
+  replicas, until new nodes have them (`wanted_replicas.py`).
 - The lost voters may have committed records that no survivor has. So every counter that they may have raised skips
   ahead: the quorum's epoch and offset, leader epochs, producer ids.
 
@@ -44,13 +44,12 @@ from sprawl.quorum.records import (
     UnregisterBrokerRecord,
 )
 from sprawl.quorum.voters import ReplicaKey
+from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas, former_replicas_of
 from sprawl_protocol.identifiers import text_of
 
 _KIND: Final = ConfigKind.BROKER_LOGGER
 _GIVEN_UP: Final = "given up directories"
 """Has the id of a directory as key, and the id of its node as value."""
-_FORMER_REPLICAS: Final = "former replicas"
-"""Has the id of a topic as key, and its number of replicas before the recovery as value."""
 _RECOVERED: Final = "recovered machine"
 """Has the ids of the nodes on the machine of the last recovery as keys."""
 _EPOCHS_SKIPPED: Final = 100_000
@@ -184,12 +183,12 @@ def recovered_image(
 
 def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[ConfigRecord]:
     """Leaves out internal topics, because they grow with the cluster anyway."""
-    wanted = former_replicas(image)
+    wanted: dict[UUID, int] = {}
     for part in partitions:
         before = len(Move.of(part.topic.partitions[part.index]).target)
         if len(part.replicas) < before and not part.topic.is_own:
-            wanted[part.topic.id] = max(before, wanted.get(part.topic.id, 0))
-    return [note_former_replicas(topic_id, count) for topic_id, count in wanted.items()]
+            wanted[part.topic.id] = max(before, wanted.get(part.topic.id, former_replicas_of(image, part.topic.id)))
+    return [WantedReplicas(topic_id, count, Shortage.RECOVERY).note() for topic_id, count in wanted.items()]
 
 
 def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRecord:
@@ -216,24 +215,6 @@ def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRe
 
 def given_up_directories(image: MetadataImage) -> Collection[str]:
     return image.config(_KIND, _GIVEN_UP).keys()
-
-
-def former_replicas(image: MetadataImage) -> dict[UUID, int]:
-    """Returns the number of replicas that a topic had before a recovery or a restore, until it has as many again."""
-    return {UUID(topic_id): int(count) for topic_id, count in image.config(_KIND, _FORMER_REPLICAS).items()}
-
-
-def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:
-    """Returns 0 for a topic that lacks no replicas."""
-    return int(image.config(_KIND, _FORMER_REPLICAS).get(topic_id.hex, 0))
-
-
-def note_former_replicas(topic_id: UUID, count: int) -> ConfigRecord:
-    return _note(_FORMER_REPLICAS, topic_id.hex, str(count))
-
-
-def forget_former_replicas(topic_id: UUID) -> ConfigRecord:
-    return _note(_FORMER_REPLICAS, topic_id.hex, None)
 
 
 def recovered_nodes(image: MetadataImage) -> frozenset[int]:

@@ -16,6 +16,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.tables import check_table
 from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.topics import WANTED_REPLICAS
 from sprawl.quorum.cluster_state import above_lost_schemas, floor_record, schema_id_floor
 from sprawl.quorum.delay_topics import (
     check_may_grow_alone,
@@ -48,6 +49,7 @@ from sprawl.quorum.topic_policy import (
     check_validation,
     without_repeated_defaults,
 )
+from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas, default_replicas
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _DISKLESS: Final = "diskless.enable"
@@ -100,6 +102,10 @@ def create_topic(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[M
     count = partitions_of_partner(image, request.name, configs, wanted)
     if count is not None and not request.assignments:
         request = replace(request, partitions=count)
+    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not ground.broker.names_replicas
+    follows_machines = is_unnamed and configs.get(_DISKLESS) != "true"
+    if follows_machines:
+        request = replace(request, replication_factor=default_replicas(image, ground.broker))
     homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)
     _check_limits(ground, len(homes))
     topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
@@ -109,6 +115,8 @@ def create_topic(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[M
         for name, value in configs.items()
     ]
     records += _partition_records(ground, topic, configs, 0, homes)
+    if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
+        records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).note())
     return records
 
 

@@ -21,6 +21,7 @@ from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
 from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.quorum.topic_changes import DEFAULT
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget, detached
 from sprawl.runtime.turns import InThread, without_thread
@@ -129,9 +130,10 @@ class DeadLetterQueue:
     async def _create(self, name: str, config: BrokerConfig) -> None:
         """Raises `ApiError`, also if another partition's letters create the topic at this moment."""
         if name not in self._image.topics:
-            replicas = min(config.default_replication_factor, len(self._image.brokers))
+            named = max(min(config.default_replication_factor, len(self._image.brokers)), 1)
+            replicas = named if config.names_replicas else DEFAULT
             settings = {"errors.deadletterqueue.group.enable": "true", "message.timestamp.type": "CreateTime"}
-            await self._dependencies.any_controller.make_topic(name, config.num_partitions, max(replicas, 1), settings)
+            await self._dependencies.any_controller.make_topic(name, config.num_partitions, replicas, settings)
 
     async def _insist(self, name: str, attempt: Callable[[], Awaitable[None]]) -> None:
         """Raises `ApiError` after the last attempt."""

@@ -30,7 +30,7 @@ from sprawl.quorum.cluster_state import RESTORED_SETTINGS, lost_names, schema_id
 from sprawl.quorum.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
 from sprawl.quorum.quorum import MetadataQuorum
 from sprawl.quorum.records import encode
-from sprawl.quorum.survivors import former_replicas_of
+from sprawl.quorum.wanted_replicas import former_replicas_of
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,

@@ -39,8 +39,8 @@ from sprawl.quorum.records import (
     TopicRecord,
 )
 from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
-from sprawl.quorum.survivors import note_former_replicas
 from sprawl.quorum.voters import ReplicaKey, Voters
+from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas
 from sprawl.runtime import Runtime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, logs_to_restore
@@ -140,7 +140,7 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
         homes = _Homes(identity, restored.others, topic.topic.replicas)
         records += _topic(topic.topic.name, topic.topic.id, epochs, topic.topic.configs, homes)
         if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
-            records.append(note_former_replicas(topic.topic.id, topic.topic.replicas))
+            records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).note())
     taken = {topic.topic.id for topic in plan.topics}
     own = _Homes(identity, restored.others, _REPLICAS)
     records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, CONFIGS, own)

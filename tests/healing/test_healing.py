@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from uuid import UUID
 
-from sprawl.healing.healing import Healing, HealingAction, MovePartition, SetRamp
+from sprawl.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetRamp
 from sprawl.quorum import brokers, elections
 from sprawl.quorum.addresses import HOST_LABEL, WEIGHT_LABEL
 from sprawl.quorum.brokers import RAMP, WEIGHT, weight_of
@@ -18,6 +18,7 @@ from sprawl.quorum.isr_changes import IsrChange, alter_partition
 from sprawl.quorum.leadership import LeadershipRules
 from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord
 from sprawl.quorum.slow_disks import note_slow
+from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas, all_wanted
 from tests.quorum.test_decisions import FIRST, IMAGE
 
 TOPIC = UUID(int=7)
@@ -82,6 +83,8 @@ class World:
                 case MovePartition():
                     self.then(elections.reassign(self.image, action.reassignment, rules))
                     self.caught_up(action.reassignment.partition)
+                case EndGrowth():
+                    self.then([wanted.end() for wanted in action.notes])
                 case SetRamp():
                     self.set(action.broker_id, RAMP, None if action.percent is None else str(action.percent))
         return actions
@@ -335,3 +338,24 @@ def test_a_stopping_node_hands_its_leaders_to_another_machine() -> None:
     assert world.image.topics["orders"].partitions[0].leader == 3
     world.fence(3)
     assert world.image.topics["orders"].partitions[0].leader == 2
+
+
+def test_growth_gives_each_machine_one_replica_until_an_operator_removes_one() -> None:
+    world = World(4, [(1,)])
+    nodes = world.image.brokers
+    in_pairs = {node: replace(nodes[node], listeners=nodes[1 if node < 3 else 3].listeners) for node in nodes}
+    world.image = replace(world.image, brokers=in_pairs)
+    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).note()])
+    world.until_quiet()
+    assert world.image.topics["orders"].partitions[0].replicas == (1, 3)
+    assert any(all_wanted(world.image))
+    world.then(elections.reassign(world.image, elections.Reassignment("orders", 0, (1,)), rules))
+    assert world.until_quiet() == []
+
+
+def test_notes_of_grown_and_purged_topics_end() -> None:
+    world = World(4, [(1,)])
+    world.then([WantedReplicas(topic, 3, why).note() for topic in (TOPIC, UUID(int=8)) for why in Shortage])
+    assert sum(isinstance(action, MovePartition) for action in world.until_quiet()) == 1
+    assert len(world.image.topics["orders"].partitions[0].replicas) == 3
+    assert not any(all_wanted(world.image))

@@ -33,7 +33,7 @@ from sprawl.admin.unread_warnings import warn_of_unread
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic, UndeletedTopic, UndeleteOptions
 from sprawl.contract.deliveries import DueRecords, ListedLetter, ReturnedLetter
 from sprawl.contract.diagnosis import some_names
-from sprawl.contract.topics import NamedTopic, NewTopic
+from sprawl.contract.topics import WANTED_REPLICAS, GrowingTopic, GrowthOrder, NamedTopic, NewTopic
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, read_letters, redrive
 from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
@@ -102,7 +102,10 @@ def topic_create(
         int, typer.Option("--partitions", "-p", help="-1: the broker's `num.partitions`.", metavar="N")
     ] = -1,
     replicas: Annotated[
-        int, typer.Option("--replicas", "-r", help="-1: the broker's `default.replication.factor`.", metavar="N")
+        int,
+        typer.Option(
+            "--replicas", "-r", help="-1: one for each machine, up to 3, or `default.replication.factor`.", metavar="N"
+        ),
     ] = -1,
     settings: Annotated[
         list[str] | None, typer.Option("--set", "-s", help="A topic setting; may be repeated.", metavar="KEY=VALUE")
@@ -219,6 +222,33 @@ def topic_alter(
     else:
         progress = "; `sprawl-admin partition moves` shows the progress" if moving else ""
         typer.echo(f"{moving} partitions of {name} are getting {replicas} replicas{progress}")
+
+
+@app.command("grow")
+def topic_grow(
+    where: NodeTarget,
+    names: Annotated[
+        list[str] | None, typer.Argument(help="Default: all topics.", autocompletion=completion.topics)
+    ] = None,
+    replicas: Annotated[
+        int, typer.Option("--replicas", "-r", help="Wanted number of replicas.", min=2, metavar="N")
+    ] = WANTED_REPLICAS,
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Give topics a replica on each machine, up to 3, now and as machines join. Without `--yes`, only show them.
+
+    Example: `sprawl-admin topic grow --yes`
+    """
+    order = GrowthOrder(names or [], replicas, plan=not yes)
+    topics = ask(where, "POST", "/v1/topic-growth", order, answer=list[GrowingTopic])
+    show_rows(topics, output)
+    if not topics:
+        typer.echo(f"no topic needs more replicas to have {replicas}", err=True)
+    elif yes:
+        typer.echo("machines without a replica get one; `sprawl-admin partition moves` shows the progress", err=True)
+    else:
+        typer.echo("nothing was changed; --yes does it", err=True)
 
 
 @app.command("trim")

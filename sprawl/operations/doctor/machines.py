@@ -24,7 +24,7 @@ from sprawl.operations.doctor.kinds import (
     subject_text,
 )
 from sprawl.operations.doctor.outages import Outage, Outages
-from sprawl.operations.doctor.settings import growing_topics
+from sprawl.operations.doctor.settings import GROW_COMMAND, growing_topics
 
 PLACE_AWAY: Final = ProblemKind("place-away", DoctorCheck.MACHINES, Level.WARNING, "operations.md#a-node-died")
 PLACE_NEEDED: Final = ProblemKind(
@@ -98,7 +98,7 @@ def _spreading(facts: Facts, outage: Outage, kind: str, places: int) -> str:
     growing = growing_topics(facts)
     stopped = [place for place in (*outage.offline, *outage.read_only) if place.topic not in growing]
     if narrow := sorted({place.topic for place in stopped if len(place.replicas) <= facts.least_in_sync(place)}):
-        steps.append(f"give {listed(narrow)} three replicas and min.insync.replicas=2")
+        steps.append(f"give {listed(narrow)} three replicas (`{GROW_COMMAND}`) and min.insync.replicas=2")
     if steps:
         return "; ".join(steps)
     wait = "wait while the cluster spreads voters and replicas; if none move, the page names the causes"

@@ -21,6 +21,7 @@ from sprawl.operations.doctor.kinds import (
 )
 from sprawl.quorum.image import FORMER_REPLICAS
 
+GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
 _PAGE: Final = "operations.md#a-setting-is-at-risk"
 ONE_REPLICA: Final = ProblemKind("one-replica", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
 UNCLEAN_ELECTION: Final = ProblemKind("unclean-election", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
@@ -81,8 +82,11 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         step = "wait: the cluster adds replicas to internal topics"
         yield ONE_REPLICA.about(topics_of(names), cause, step, level=Level.WARNING)
     if names := [topic for topic in alone if topic not in internal]:
-        command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
-        yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
+        if len(set(facts.machines.values())) > 1:
+            yield ONE_REPLICA.about(topics_of(names), cause, command=GROW_COMMAND)
+        else:
+            command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
+            yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
     for topic, settings in sorted(facts.settings.items()):
         width = widths.get(topic, 0)
         if settings.get("unclean.leader.election.enable") == "true":
@@ -113,7 +117,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
     if risky:
         cause = "min.insync.replicas=1: acknowledged records may have only one copy"
         command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
-        yield ONE_COPY.about(topics_of(risky), cause, "for each", command)
+        step = 'for each, or with `broker ""` in place of the topic for all without a value of their own'
+        yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else "for each", command)
 
 
 def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
