@@ -63,7 +63,7 @@ class GroupLosses:
                 has_waited = not facts.members or (lag.seconds or 0.0) >= BEHIND_SECONDS
                 if lag.records and has_waited and (is_deleted or self._has_expired(group, lag, facts)):
                     reason = LossReason.TOPIC_DELETED if is_deleted else LossReason.EXPIRED
-                    yield UnreadLoss(topic, lag.partition, lag.end - lag.records, lag.end - 1, reason)
+                    yield UnreadLoss(topic, lag.partition, lag.next_offset, lag.end - 1, reason)
 
     def _has_expired(self, group: str, lag: PartitionLag, facts: GroupFacts) -> bool:
         """Returns False for an offset that an operator has deleted before its time. Raises `ApiError`."""

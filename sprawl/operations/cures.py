@@ -15,13 +15,14 @@ from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.contract.cures import Cure, CuredPartition, CureKind, CurePlan
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import alter_settings, settings_of
+from sprawl.operations.configs import alter_settings, own_settings, settings_of
 from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
 from sprawl.operations.groups import SHARE, GroupMembers, committed, existing_group
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
 from sprawl.operations.seeking import seek
 from sprawl.operations.skipping import STOP_FIRST
+from sprawl.quorum.mirrors import follows_retention
 
 _LOOK_SECONDS: Final = 0.5
 
@@ -104,6 +105,8 @@ class _CurePlanner:
             raise _no_effect(f"{WAIT_GROUPS} of {topic} names {group} already")
         if not self._commits and not any(topic in member.assigned for member in self._members.members):
             raise _no_effect(f"{group} does not read {topic}")
+        if follows_retention((await own_settings(self._cluster, "topic", [topic])).get(topic, {})):
+            raise _no_effect(f"{topic} deletes what its link's source deletes: give it a retention.ms of its own first")
         limit = int(settings[WAIT_BYTES])
         effects = [
             "no record is skipped, repeated or reordered",

@@ -127,6 +127,20 @@ def test_keep_is_refused_until_the_backlog_fits_its_limit(shop: Shop) -> None:
     shop.run(f"{command} --yes")
 
 
+def test_keep_is_refused_for_a_mirror_until_it_has_its_own_retention() -> None:
+    with Cluster(1, in_memory=True) as source, Cluster(1, in_memory=True, console=True) as copy:
+        shop = Shop(source)
+        shop.cluster = copy
+        shop.run(f"link create old --from {source.bootstrap_servers} --yes")
+        deadline = monotonic() + 60
+        while shop.topic not in shop.run("topic list").stdout:
+            assert monotonic() < deadline
+        shop.commit(0, 0)
+        shop.run("group cure billing keep --topic orders", CONFLICT)
+        shop.run("config alter topic orders --set retention.ms=86400000")
+        shop.run("group cure billing keep --topic orders")
+
+
 def test_rewind_returns_to_the_skipped_records_that_are_left(shop: Shop) -> None:
     app = Application(1)
     app.join(speed=0)

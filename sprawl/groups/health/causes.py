@@ -93,7 +93,10 @@ class TopicCase:
         self._records = sum(part.lag.records for part in self.partitions)
         self.age = (self.behind[0].lag.seconds or 0.0) if self.behind else 0.0
         self._known = KnownCauses(group, topic, facts, self._still_seconds()) if facts.journal else None
-        self._refusals = list(self._known.refusals()) if self._known and self.behind else []
+        self._refusals: list[VerdictCause] = []
+        # After a move, a refusal of the whole group concerns only its present topics.
+        if self._known and self.behind and (not symptom.history.has_moved or self._known.is_topic_denied):
+            self._refusals = list(self._known.refusals())
         self.has_moved = symptom.history.has_moved and not self._refusals
         self.is_retired = symptom.is_retired(facts) and not self._refusals
         """True if no consumer is expected. A consumer that is refused often leaves in order, too."""
@@ -485,9 +488,9 @@ class TopicCase:
     def _growth(self, stuck: set[int], *, is_slowed: bool) -> VerdictCause | None:
         """Explains growing lag in the partitions that are not `stuck`. Blames no consumers if the group `is_slowed`."""
         behind = [part for part in self.behind if part.lag.partition not in stuck]
-        if self.rates is None or not any(
-            part.is_moving(self.now) and not self._waits_for_commit(part) for part in behind
-        ):
+        if self.rates is None or len(self.rates.arrived) < len(self.partitions):
+            return None  # the rates lack the partitions of a leader that has not answered
+        if not any(part.is_moving(self.now) and not self._waits_for_commit(part) for part in behind):
             return None
         rates = ReadingRates(
             {index: rate for index, rate in self.rates.read.items() if index not in stuck},

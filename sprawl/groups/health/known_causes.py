@@ -39,6 +39,10 @@ class KnownCauses:
             latest.fact, count, max(entry.first_seconds_ago for entry in entries), latest.last_seconds_ago
         )
 
+    @property
+    def is_topic_denied(self) -> bool:
+        return any(entry.fact.kind is ClientFactKind.DENIED and entry.fact.topic for entry in self._journal)
+
     def refusals(self) -> Iterator[VerdictCause]:
         """Yields causes that stop a consumer."""
         if denied := self._total(ClientFactKind.DENIED, self._since_progress):

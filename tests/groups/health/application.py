@@ -75,6 +75,7 @@ class Application:
         self.commit_every = STEP
         self.retention = retention
         self.unanswered = 0
+        self.silent_partitions: set[int] = set()
         self.losses: list[UnreadLoss] = []
         self.warnings: list[tuple[float, Verdict]] = []
         self._kind = kind
@@ -165,7 +166,7 @@ class Application:
         return GroupFacts(
             self.now,
             int(self.now * 1000),
-            {"orders": list(self._lags())},
+            {"orders": [lag for lag in self._lags() if lag.partition not in self.silent_partitions]},
             members,
             frozenset({self.subscription} if members else ()),
             {"orders": self.unanswered} if self.unanswered else {},

@@ -72,6 +72,33 @@ def test_a_short_life_or_a_move_is_no_dead_service(moves: bool) -> None:
     assert not app.troubles
 
 
+@pytest.mark.parametrize(
+    ("entry", "level"),
+    [(fact(ClientFactKind.COMMIT_REFUSED), Level.OK), (fact(ClientFactKind.DENIED, topic="orders"), Level.WARNING)],
+)
+def test_only_a_denial_of_the_former_topic_casts_doubt_on_a_move(entry: CountedFact, level: Level) -> None:
+    app = service(minutes=70)
+    app.leave(app.members[0])
+    app.subscription = "orders.v2"
+    app.join(0)
+    app.run(HOUR)
+    app.journal = [entry]
+    assert app.run(MINUTE).level is level
+
+
+@pytest.mark.parametrize("silent_from", range(0, 60, 10))
+def test_a_leader_that_was_silent_makes_no_other_partition_hot(silent_from: int) -> None:
+    app = Application(1, 1, 1)
+    for speed in (0.5, 1000, 1000):
+        app.join(speed)
+    app.run(5 * MINUTE + silent_from)
+    app.silent_partitions = {2}
+    app.run(30)
+    app.silent_partitions = set()
+    app.run(5 * MINUTE)
+    assert {verdict.kind for _, verdict in app.troubles} == {VerdictKind.SLOW_MEMBER}
+
+
 @pytest.mark.parametrize("minutes", [0.2, 5])
 def test_a_consumer_that_hangs_has_not_left_in_order_although_its_library_fetches(minutes: float) -> None:
     app = service(minutes=minutes)
