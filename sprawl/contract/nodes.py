@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Final
 from uuid import UUID
 
@@ -12,6 +13,26 @@ from sprawl.contract.topics import OneTopic
 
 HANDOVER_SECONDS: Final = 1.0
 """Time for replicating all records of the old leader."""
+LEAVE_FILE: Final = "leave"
+"""`sprawl prepare-stop --leave` keeps this file in the data directory while it runs."""
+
+
+class StopVerdict(IntEnum):
+    """The HTTP status of `/availablez`, `/stopz` and `/leavez`."""
+
+    YES = 200
+    UNKNOWN = 409
+    """The node cannot tell, and waiting does not help."""
+    WAIT = 503
+
+
+class StopAnswer(Struct, frozen=True):
+    verdict: StopVerdict
+    reason: str
+
+
+class DepartingBroker(Struct):
+    broker: int
 
 
 class HandedPartitions(Struct):
@@ -39,6 +60,8 @@ PROBE: Final = NodeCall[PaddedProbe, PaddedProbe]("probe", seconds=2, lane="prob
 UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
     "unreachable", answered_by=CONTROLLER, seconds=0.5, lane="unreachable"
 )
+DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER, seconds=3, lane="depart")
+"""Drains the host of a broker, and has its brokers unregistered after their stop."""
 RELAY: Final = NodeCall[NoQuery, None]("relay")
 """Turns its connection into a relay."""
 COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")

@@ -32,6 +32,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.sql_feature import SqlFeature
+from sprawl.node.stops_feature import StopsFeature
 from sprawl.node.tables_feature import TablesFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.node.transactions_feature import TransactionsFeature
@@ -72,6 +73,7 @@ class Services(NodeParts):
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
         network = self.network = NetworkFeature(self, metadata, records)
+        stops = self.stops = StopsFeature(self, metadata, records)
         logins = self.logins = LoginsFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
@@ -92,6 +94,7 @@ class Services(NodeParts):
             deleted_topics,
             disks,
             network,
+            stops,
             balancer,
             validation,
             tables,

@@ -1,7 +1,7 @@
 """Describes and drains brokers for `sprawl-admin broker`.
 
 A drain sets the broker's `sprawl.weight` to 0. The cluster then moves all replicas, whether a command watches or
-not. Setting the weight back ends the drain.
+not. The drain ends when the weight is set back, or the broker is unregistered.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError, m
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
 from sprawl.operations.listings import WEIGHT, active_brokers, list_brokers, registered_brokers
 from sprawl.operations.machines import known_machines
-from sprawl.operations.partitions import row_of
+from sprawl.operations.partitions import moves, row_of
 from sprawl.operations.topics import kept_topics
 from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
@@ -93,15 +93,22 @@ async def _obstacle(cluster: ClusterQueries, broker: int, placed: list[Placed]) 
 async def check_drain(cluster: ClusterQueries, leaving: Sequence[int]) -> list[Placed]:
     """Returns the present places of partitions. Raises `ClusterRefusedError` if the brokers could never be emptied."""
     _, brokers = await registered_brokers(cluster)
+    moving = await moves(cluster)
     placed = await layout(cluster)
+    moving += await moves(cluster)  # a move may begin or end between the requests
+    targets = {(move.topic, move.partition): len(move.replicas) - len(move.removing) for move in moving}
+
+    def width(partition: Placed) -> int:
+        return targets.get((partition.topic, partition.partition), len(partition.replicas))
+
     _refuse_if_unknown(leaving, brokers)
     others = sum(other.broker_id not in leaving and not other.is_fenced for other in brokers)
     held = (partition for partition in placed if any(broker in partition.replicas for broker in leaving))
-    widest = max(held, key=lambda partition: len(partition.replicas), default=None)
-    if widest is not None and len(widest.replicas) > others:  # each replica needs a broker of its own
+    widest = max(held, key=width, default=None)
+    if widest is not None and width(widest) > others:  # each replica needs a broker of its own
         without = f"broker{'s' * (len(leaving) > 1)} {', '.join(map(str, leaving))}"
         raise ClusterRefusedError(
-            f"{widest.topic}-{widest.partition} has {len(widest.replicas)} replicas, and without {without} "
+            f"{widest.topic}-{widest.partition} has {width(widest)} replicas, and without {without} "
             f"there are {others} active brokers. Add a broker, or reduce the replicas of the topic first"
         )
     return placed

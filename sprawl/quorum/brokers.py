@@ -101,11 +101,11 @@ def _first_step(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     """A node that is new among others that hold something is given its share in steps, not all at once."""
     if not image.topics:
         return []
-    return [
-        ConfigRecord(
-            resource_type=ConfigKind.BROKER, resource_name=str(broker_id), name=RAMP, value=str(RAMP_STEP_PERCENT)
-        )
-    ]
+    return [own_setting(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
+
+
+def own_setting(broker_id: int, key: str, value: str | None) -> ConfigRecord:
+    return ConfigRecord(resource_type=ConfigKind.BROKER, resource_name=str(broker_id), name=key, value=value)
 
 
 def unfence(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:
@@ -147,12 +147,14 @@ def rest(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[Metada
 
 
 def unregister(image: MetadataImage, broker_id: int, rules_of: RulesOf) -> list[MetadataRecord]:
-    """Raises `ApiError`."""
+    """Also ends a drain, so that a later broker with this id gets replicas. Raises `ApiError`."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         raise ApiError(ErrorCode.BROKER_ID_NOT_REGISTERED, f"Broker {broker_id} is not registered.")
     record = UnregisterBrokerRecord(broker_id=broker_id, broker_epoch=broker.epoch)
-    return [*leadership.broker_gone(image, broker_id, rules_of), record]
+    is_drained = float(image.config(ConfigKind.BROKER, str(broker_id)).get(WEIGHT, 1)) == 0
+    end_of_drain = [own_setting(broker_id, WEIGHT, None)] if is_drained else []
+    return [*leadership.broker_gone(image, broker_id, rules_of), record, *end_of_drain]
 
 
 def current(image: MetadataImage, broker_id: int, epoch: int) -> BrokerImage:

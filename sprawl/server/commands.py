@@ -27,7 +27,14 @@ from sprawl.config.pitfalls import pitfalls
 from sprawl.quorum.features import initial_levels
 from sprawl.runtime.build import IS_COMPILED
 from sprawl.server import health_check
-from sprawl.server.data_directory import accept_losses, has_single_node, prepare, prepare_all, read_secret
+from sprawl.server.data_directory import (
+    accept_losses,
+    has_single_node,
+    node_directories,
+    prepare,
+    prepare_all,
+    read_secret,
+)
 from sprawl.server.options import (
     HTTP_ADDRESS,
     HTTP_VARIABLE,
@@ -63,6 +70,9 @@ SetOption = Annotated[
     list[str] | None, typer.Option("--set", "-s", help="One setting; may be repeated.", metavar="KEY=VALUE")
 ]
 NodeId = Annotated[int | None, typer.Option(help="Id of this node; of the first node with --nodes.", metavar="N")]
+NodeHttp = Annotated[
+    str, typer.Option("--http", envvar=HTTP_VARIABLE, help="The node's HTTP address.", metavar="HOST:PORT")
+]
 DataDir = Annotated[Path | None, typer.Option("--data-dir", "-d", help="Directory for the node's data.", metavar="DIR")]
 
 
@@ -317,9 +327,7 @@ def recover_quorum(
 
 @app.command()
 def status(
-    address: Annotated[
-        str, typer.Option("--http", envvar=HTTP_VARIABLE, help="The node's HTTP address.", metavar="HOST:PORT")
-    ] = HTTP_ADDRESS,
+    address: NodeHttp = HTTP_ADDRESS,
     timeout: Annotated[float, typer.Option(help="Seconds to wait for an answer.", metavar="SECONDS")] = STATUS_TIMEOUT,
 ) -> None:
     """Check whether a node is ready. Exit code 0: ready; 7: not ready; 5: no answer.
@@ -328,6 +336,34 @@ def status(
     """
 
     raise typer.Exit(health_check.status(address, timeout))
+
+
+@app.command()
+def prepare_stop(
+    address: NodeHttp = HTTP_ADDRESS,
+    wait: Annotated[float, typer.Option(min=0, help="Seconds to wait at most.", metavar="SECONDS")] = 900,
+    leave: Annotated[
+        bool, typer.Option("--leave", help="Drain the machine first. Its nodes are unregistered after their stop.")
+    ] = False,
+    data_dir: DataDir = None,
+) -> None:
+    """Wait until this machine or pod may stop. Exit code 0: it may; 7: not yet, or unknown; 5: no answer.
+
+    Needs no login. Harm that waiting cannot prevent, as to a topic with one replica, is only named.
+
+    Example: `sprawl prepare-stop --wait 600`
+
+    Leave for good, unless the nodes start again: `sprawl prepare-stop --leave --data-dir /var/lib/sprawl`
+    """
+    if not leave:
+        raise typer.Exit(health_check.prepare_stop(address, wait))
+    if data_dir is None:
+        fail("--leave needs the --data-dir of `sprawl start`.", USAGE)
+    try:
+        directories = node_directories(str(data_dir))
+        raise typer.Exit(health_check.prepare_departure(address, wait, directories))
+    except (ConfigError, OSError) as problem:
+        fail(str(problem), FAILED)
 
 
 @app.command()

@@ -200,6 +200,15 @@ def directories_of_machine(config: BrokerConfig) -> list[str]:
     return directories
 
 
+def node_directories(top: str) -> list[str]:
+    """Returns the directories with a node's data, whoever owns them. Raises `ConfigError`, `OSError`."""
+    runtime = RealRuntime()
+    directories = [top] * has_state(runtime, top) + directories_below(top, runtime)
+    if not directories:
+        raise ConfigError("log.dirs", top, "has no node's data. Name the directory that `sprawl start` had.")
+    return directories
+
+
 def directories_below(parent: str, runtime: Runtime) -> list[str]:
     directories = (directory_of(parent, node_id) for node_id in sorted(_ids_below(parent, runtime)))
     return [directory for directory in directories if has_state(runtime, directory)]

@@ -1,4 +1,4 @@
-"""Asks a node whether it is ready, by HTTP or HTTPS: `sprawl status`, which containers run every few seconds.
+"""Asks a node by HTTP or HTTPS whether it is ready (`sprawl status`), or may stop (`sprawl prepare-stop`).
 
 Health checks have no certificates at hand, and the question and its answer hold nothing secret. The certificate of the
 node is therefore not verified.
@@ -6,40 +6,103 @@ node is therefore not verified.
 
 from __future__ import annotations
 
+import re
 import socket
 import ssl
 import sys
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from pathlib import Path
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import http_address
+from sprawl.contract.nodes import LEAVE_FILE, StopVerdict
 from sprawl.server.options import USAGE
 
 UNREACHABLE: Final = 5
 NOT_READY: Final = 7
 _MOST_BYTES: Final = 16_384
+_AGAIN_SECONDS: Final = 1.0
+_ANSWER_SECONDS: Final = 5.0
+_SILENT_SECONDS: Final = 15.0
+"""A node without an answer for so long hangs or has ended, so its stop does no further harm."""
 
 
 def status(address: str, timeout: float) -> int:
     """Prints the status of the node at an address. Returns the exit code."""
-    host, _, port = address.rpartition(":")
-    encrypted = False
-    if not host or set(host) & set("/[]:") or not port.isdecimal() or int(port) > 65535:
-        try:
-            where = http_address(address, insecure=True)
-        except ConfigError as problem:
-            return _failed(str(problem), USAGE)
-        if where is None:
-            return _failed("--http must be host:port, such as 127.0.0.1:9644.", USAGE)
-        host, port, encrypted = where.host, str(where.port), where.encrypted
     try:
-        ready, words = ask_ready(host or "127.0.0.1", int(port), timeout, encrypted=encrypted)
+        host, port, encrypted = _parsed(address)
+    except ValueError as problem:
+        return _failed(str(problem), USAGE)
+    try:
+        ready, words = ask_ready(host, port, timeout, encrypted=encrypted)
     except OSError as problem:
-        return _failed(f"{address}: no answer ({problem}). Is a node running there with --http {address}?", UNREACHABLE)
+        return _no_answer(address, problem)
     if not ready:
         return _failed(f"{address}: not ready: {words}", NOT_READY)
     print(f"{address}: ready{words.removeprefix('ok')}")  # noqa: T201 - the command's answer
     return 0
+
+
+def prepare_departure(address: str, seconds: float, directories: Sequence[str]) -> int:
+    """Has the nodes with these directories drained, and waits as `prepare_stop` does. Raises `OSError`."""
+    with ExitStack() as undo:
+        for directory in directories:
+            request = Path(directory, LEAVE_FILE)
+            request.touch()
+            undo.callback(request.unlink, missing_ok=True)
+        return prepare_stop(address, seconds, "/leavez")
+
+
+def prepare_stop(address: str, seconds: float, path: str = "/stopz") -> int:
+    """Waits until the node's machine may stop, and prints each new reason to wait. Returns the exit code."""
+    try:
+        host, port, encrypted = _parsed(address)
+    except ValueError as problem:
+        return _failed(str(problem), USAGE)
+    answered_at = time.monotonic()
+    deadline = answered_at + seconds
+    printed = ""
+    while True:
+        try:
+            code, words = _ask_page(host, port, path, _ANSWER_SECONDS, encrypted=encrypted)
+        except OSError as problem:
+            if time.monotonic() >= min(deadline, answered_at + _SILENT_SECONDS):
+                return _no_answer(address, problem)
+        else:
+            answered_at = time.monotonic()
+            if code == StopVerdict.YES:
+                print(f"{address}: may stop{words.removeprefix('ok')}")  # noqa: T201 - the command's answer
+                return 0
+            if code != StopVerdict.WAIT:
+                reason = words if code == StopVerdict.UNKNOWN else f"{path} answers {code}, as nodes before 0.4.0 do"
+                return _failed(f"{address}: cannot tell whether a stop is safe: {reason}", NOT_READY)
+            if answered_at >= deadline:
+                return _failed(f"{address}: must not stop yet: {words}", NOT_READY)
+            if words != printed:
+                printed = words
+                print(f"{address}: waiting: {words}", file=sys.stderr)  # noqa: T201 - the command's progress
+        time.sleep(_AGAIN_SECONDS)
+
+
+def _parsed(address: str) -> tuple[str, int, bool]:
+    """Returns host, port, and True for HTTPS. Raises `ValueError`."""
+    host, _, port = address.rpartition(":")
+    if host and not set(host) & set("/[]:") and port.isdecimal() and int(port) <= 65535:
+        return host, int(port), False
+    try:
+        where = http_address(address, insecure=True)
+    except ConfigError as problem:
+        raise ValueError(str(problem)) from None
+    if where is None:
+        raise ValueError("--http must be host:port, such as 127.0.0.1:9644.")
+    return where.host or "127.0.0.1", where.port, where.encrypted
+
+
+def _no_answer(address: str, problem: OSError) -> int:
+    return _failed(f"{address}: no answer ({problem}). Is a node running there with --http {address}?", UNREACHABLE)
 
 
 def _failed(message: str, code: int) -> int:
@@ -48,23 +111,28 @@ def _failed(message: str, code: int) -> int:
 
 
 def ask_ready(host: str, port: int, timeout: float, *, encrypted: bool = False) -> tuple[bool, str]:
-    """Returns the answer and its reason. A node that serves HTTPS only is asked that way. Raises `OSError`."""
+    """Returns the answer and its reason. Raises `OSError`."""
+    code, words = _ask_page(host, port, "/readyz", timeout, encrypted=encrypted)
+    return code == 200, words
+
+
+def _ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> tuple[int, str]:
+    """Returns the status and the text. A node that serves HTTPS only is asked that way. Raises `OSError`."""
     try:
-        answer = _asked(host, port, timeout, encrypted=encrypted)
+        answer = _asked(host, port, path, timeout, encrypted=encrypted)
     except ConnectionResetError:
         answer = b""
-    if answer.startswith(b"HTTP/"):
-        head, _, body = answer.partition(b"\r\n\r\n")
-        return head.split(maxsplit=2)[1:2] == [b"200"], body.decode("utf-8", "replace").strip()
+    if status_line := re.match(rb"HTTP/\S+ (\d{3})", answer):
+        return int(status_line[1]), answer.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
     if encrypted:
         raise ConnectionError("no HTTP answer")
-    return ask_ready(host, port, timeout, encrypted=True)
+    return _ask_page(host, port, path, timeout, encrypted=True)
 
 
-def _asked(host: str, port: int, timeout: float, *, encrypted: bool) -> bytes:
+def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> bytes:
     """Returns all that the node answers before it closes the connection. Raises `OSError`."""
     with _connected(host, port, timeout, encrypted=encrypted) as connection:
-        connection.sendall(f"GET /readyz HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n".encode())
+        connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n".encode())
         answer = b""
         while len(answer) < _MOST_BYTES and (piece := connection.recv(_MOST_BYTES)):
             answer += piece

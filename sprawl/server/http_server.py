@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import logging
 import ssl
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
@@ -23,12 +24,14 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secret_in
 from sprawl.config.listeners import HTTP, HttpAddress, address
+from sprawl.contract.nodes import StopAnswer, StopVerdict
 from sprawl.extras import install_advice
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
+from sprawl.node.stops_feature import StopsFeature
 from sprawl.registry.service import RegistryService
-from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer
+from sprawl.reporting.http import HttpPage, HttpRequest, Pages, Probe, StatusServer
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
@@ -118,6 +121,23 @@ class HttpServer:
 
     def scrape_targets(self) -> HttpPage:
         return targets_page(self._node.image, self._config.sprawl_host)
+
+    def stop_pages(self, ready: Probe) -> Pages:
+        """Returns the pages for a disruption budget and for `sprawl prepare-stop`."""
+
+        async def page(ask: Callable[[StopsFeature], Awaitable[StopAnswer]], if_not_ready: StopVerdict) -> HttpPage:
+            status = ready()
+            answer = StopAnswer(if_not_ready, status.reason)
+            if status.ok and self._services is not None:
+                answer = await ask(self._services.stops)
+            words = "; ".join(filter(None, ["ok" if answer.verdict is StopVerdict.YES else "", answer.reason]))
+            return HttpPage(answer.verdict.value, "text/plain; charset=utf-8", f"{words}\n".encode())
+
+        return {
+            "/availablez": partial(page, StopsFeature.is_available, StopVerdict.WAIT),
+            "/stopz": partial(page, StopsFeature.may_stop, StopVerdict.UNKNOWN),
+            "/leavez": partial(page, StopsFeature.may_leave, StopVerdict.WAIT),
+        }
 
     def refuse_page(self, path: str, headers: Mapping[str, str]) -> HttpPage | None:
         where = self._config.http

@@ -27,6 +27,7 @@ class NodeHttp:
             registry=node.metrics,
         )
         pages = {**console_pages(runtime.files), **status, "/metrics/targets": self._api.scrape_targets}
+        pages.update(self._api.stop_pages(lambda: HealthStatus(node.ready, "not ready")))
         self._server = StatusServer(runtime.network, pages, self._api.front, refuse_page=self._api.refuse_page)
 
     async def start(self) -> None:

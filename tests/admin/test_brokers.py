@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import patch
+from uuid import UUID
 
 import pytest
 from msgspec import structs
@@ -14,9 +16,11 @@ from sprawl.admin import cli
 from sprawl.admin.options import target
 from sprawl.admin.session import Session, run
 from sprawl.contract.loads import LoadRow, NodeLoad
+from sprawl.contract.partitions import RunningMove
+from sprawl.operations.brokers import check_drain
 from sprawl.operations.drain_obstacles import obstacle_of
 from sprawl.operations.errors import NOT_FOUND, REFUSED
-from sprawl.operations.layout import layout
+from sprawl.operations.layout import Placed, layout
 from sprawl.operations.loads import load_row, load_sentence
 from sprawl.testing import Cluster
 
@@ -120,3 +124,12 @@ def test_latencies_of_an_overloaded_node_name_the_wait_that_they_lack() -> None:
     assert "once read, a produce request takes 40.0 ms" in load_sentence(calm)
     assert "clients wait longer" not in load_sentence(calm)
     assert "clients wait longer" in load_sentence(structs.replace(calm, busy=0.99))
+
+
+def test_a_drain_counts_the_replicas_after_a_move_under_way(cluster: Cluster) -> None:
+    where = target(cluster.bootstrap_servers, 60.0)
+    wide = Placed("wide", UUID(int=7), 0, 1, 0, (1, 2, 4, 3), (1, 2, 3))
+    with patch("sprawl.operations.brokers.layout", return_value=[wide]):
+        assert "wide-0 has 4 replicas" in ask(cluster, "broker", "drain", "3", "--no-wait")[1]
+        with patch("sprawl.operations.brokers.moves", return_value=[RunningMove("wide", 0, [1, 2, 4, 3], [4], [3])]):
+            assert run(where, lambda session: check_drain(session, [3])) == [wide]

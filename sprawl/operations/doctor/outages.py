@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass
-from typing import Final, NamedTuple
+from typing import Final
 
 from sprawl.operations.layout import Placed
+from sprawl.quorum.stops import ReplicaDemand, StopHarm, keeps_majority
 
 MIN_IN_SYNC: Final = "min.insync.replicas"
 DISKLESS: Final = "diskless.enable"
@@ -26,13 +27,6 @@ class Outage:
         return self.controller or bool(self.offline or self.read_only)
 
 
-class _Demand(NamedTuple):
-    """The brokers that can serve a partition, and the number of them that writes need."""
-
-    holders: frozenset[int]
-    needed: int
-
-
 class Outages:
     """Groups partitions with the same demand, because the question is asked for each machine and rack."""
 
@@ -47,21 +41,21 @@ class Outages:
     ) -> None:
         """Without `only_in_sync`, all replicas count."""
         self._voters = frozenset(voters)
-        self._partitions: dict[_Demand, list[Placed]] = defaultdict(list)
-        anywhere = _Demand(frozenset(brokers), 1)
+        self._partitions: dict[ReplicaDemand, list[Placed]] = defaultdict(list)
+        anywhere = ReplicaDemand(frozenset(brokers), 1)
         for partition in placed:
             own = settings.get(partition.topic, {})
             holders = frozenset(partition.in_sync if only_in_sync else partition.replicas)
             needed = min(int(own.get(MIN_IN_SYNC) or 1), len(partition.replicas))
-            self._partitions[anywhere if own.get(DISKLESS) == "true" else _Demand(holders, needed)].append(partition)
+            self._partitions[anywhere if own.get(DISKLESS) == "true" else ReplicaDemand(holders, needed)].append(
+                partition
+            )
 
     def without(self, gone: Set[int], gone_voters: Set[int] = frozenset()) -> Outage:
         """`gone_voters` are further brokers that do not count as voters."""
         offline: list[Placed] = []
         read_only: list[Placed] = []
         for demand, partitions in self._partitions.items():
-            left = len(demand.holders - gone)
-            if left < demand.needed:
-                (read_only if left else offline).extend(partitions)
-        votes = len(self._voters - gone - gone_voters)
-        return Outage(2 * votes <= len(self._voters), tuple(offline), tuple(read_only))
+            if harm := demand.harm(gone):
+                (offline if harm is StopHarm.OFFLINE else read_only).extend(partitions)
+        return Outage(not keeps_majority(self._voters, gone | gone_voters), tuple(offline), tuple(read_only))

@@ -1,0 +1,128 @@
+"""Tells probes and `sprawl prepare-stop` whether this node's host may stop, and lets the host leave for good.
+
+`quorum/stops.py` and `quorum/departures.py` decide. Nothing is computed until a probe asks or a broker departs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Coroutine, Mapping
+from typing import Any, Final
+
+from sprawl.contract.nodes import DEPART, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
+from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.metadata_feature import MetadataFeature
+from sprawl.node.records_feature import RecordsFeature
+from sprawl.quorum import departures
+from sprawl.quorum.stops import ReplicaCensus, StopJudge
+from sprawl.runtime.turns import finish_in_turns
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError
+
+log = logging.getLogger(__name__)
+
+_STEP_SECONDS: Final = 1.0
+_ELECTION_SECONDS: Final = 20.0
+"""A node without a controller for so long no longer expects one, as when the whole cluster stops."""
+_ANNOUNCE_SECONDS: Final = 10.0
+"""Hosts that leave together learn of each other within this time. None stops earlier."""
+_NO_CONTROLLER: Final = "this node does not reach the controller"
+
+
+class StopsFeature(NodeFeature):
+    def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
+        self._node = node
+        self._metadata = metadata
+        self._lifecycle = records.lifecycle
+        self._id = node.identity.node_id
+        self._leave_file = f"{node.config.data_dir}/{LEAVE_FILE}"
+        self._counting = asyncio.Lock()
+        self._counted: ReplicaCensus | None = None
+        self._announced_at = node.runtime.clock.monotonic()
+        metadata.calls.serve(DEPART, self._begin_departure)
+
+    async def start(self) -> None:
+        if self._node.runtime.files.exists(self._leave_file):
+            self._node.runtime.files.remove(self._leave_file)
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {"departures": self._end_departures()}
+
+    async def is_available(self) -> StopAnswer:
+        census = await self._census()
+        if self._id not in census.hosts or self._metadata.endpoints.isolation.serves_nothing:
+            return StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
+        return _answer(self._judge(census).availability_obstacle(self._id))
+
+    async def may_stop(self) -> StopAnswer:
+        census = await self._census()
+        if not self._is_current(census):
+            is_hopeless = (self._lifecycle.seconds_without_controller or 0) > _ELECTION_SECONDS
+            return StopAnswer(StopVerdict.UNKNOWN if is_hopeless else StopVerdict.WAIT, _NO_CONTROLLER)
+        judge = self._judge(census)
+        return _answer(judge.stop_obstacle(self._id), judge.lasting_harm(self._id))
+
+    async def may_leave(self) -> StopAnswer:
+        """Begins the departure, if a file in the data directory asks for it. So the caller needs no login."""
+        runtime = self._node.runtime
+        if not runtime.files.exists(self._leave_file):
+            reason = "this node was not asked to leave: run `sprawl prepare-stop --leave` with its --data-dir"
+            return StopAnswer(StopVerdict.UNKNOWN, reason)
+        census = await self._census()
+        if not self._is_current(census):
+            return StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
+        if not departures.has_begun(census.image, census.hosts[self._id]):
+            try:
+                await self._metadata.calls.ask_node(self._node.quorum.leader_id, DEPART, DepartingBroker(self._id))
+            except (ApiError, ClientError) as problem:
+                return StopAnswer(StopVerdict.WAIT, f"the controller has not begun the drain: {problem}")
+            self._announced_at = runtime.clock.monotonic()
+        if runtime.clock.monotonic() - self._announced_at < _ANNOUNCE_SECONDS:
+            return StopAnswer(StopVerdict.WAIT, "the drain has begun")
+        return _answer(self._judge(census).departure_obstacle(self._id, departures.departing(census.image)))
+
+    def _is_current(self, census: ReplicaCensus) -> bool:
+        return self._id in census.hosts and self._lifecycle.surely_active
+
+    def _judge(self, census: ReplicaCensus) -> StopJudge:
+        quorum = self._node.quorum
+        return StopJudge(census, quorum.voters, quorum.leader_id, self._node.config.sprawl_quorum_voters_max)
+
+    async def _census(self) -> ReplicaCensus:
+        """Counts once for each image, however many probes ask."""
+        async with self._counting:
+            image = self._node.image()
+            if self._counted is None or self._counted.image is not image:
+                rules = self._node.settings.leadership_rules(image)
+                self._counted = await finish_in_turns(ReplicaCensus(image).count(rules))
+            return self._counted
+
+    # -- on the controller ------------------------------------------------------------------------------------------
+
+    async def _begin_departure(self, requester: Requester, query: DepartingBroker) -> None:
+        check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)
+        census, quorum = await self._census(), self._node.quorum
+        await quorum.propose(departures.begin(quorum.proposed, query.broker, census, len(quorum.voters)))
+
+    async def _end_departures(self) -> None:
+        quorum = self._node.quorum
+        while True:
+            await quorum.until(lambda image: bool(departures.departing(image)))
+            await sleep(_STEP_SECONDS)
+            if not quorum.in_charge:
+                continue
+            try:
+                census = await self._census()
+                while departed := departures.departed(quorum.proposed, census):
+                    await self._metadata.controller.brokers.unregister(departed[0])
+                if records := departures.end(quorum.proposed):
+                    await quorum.propose(records)
+            except ApiError as problem:
+                log.warning("brokers that have left stay registered for now, retrying: %s", problem)
+
+
+def _answer(obstacle: str, warning: str = "") -> StopAnswer:
+    return StopAnswer(StopVerdict.WAIT, obstacle) if obstacle else StopAnswer(StopVerdict.YES, warning)
