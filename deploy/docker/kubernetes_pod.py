@@ -41,13 +41,14 @@ APPLY_SECONDS = 240
 def node_variables(env: Mapping[str, str], pods: int) -> dict[str, str]:
     """Returns the settings that follow from the pod's name and the cluster's size."""
     release, _, number = env["POD_NAME"].rpartition("-")
+    domain = env["SPRAWL_PEER_HOST"].partition(".")[2]  # a node recognizes itself among the seeds by this name
     return {
         "KAFKA_NODE_ID": number,
         "SPRAWL_NODE_ID_STEP": str(ID_STEP),
-        "SPRAWL_SEEDS": ",".join(f"{release}-{pod}.{release}-nodes:9092" for pod in range(pods)),
-        "SPRAWL_EXPECTED_NODES": str(pods * int(env["POD_NODES"])),
-        "KAFKA_DEFAULT_REPLICATION_FACTOR": str(min(pods, 3)),
-        "KAFKA_MIN_INSYNC_REPLICAS": "2" if pods >= 3 else "1",
+        "SPRAWL_SEEDS": ",".join(f"{release}-{pod}.{domain}:9092" for pod in range(pods)),
+        "SPRAWL_EXPECTED_NODES": str(pods),
+        # A single replica is enough where a partition has no other. With two pods, one must be able to restart.
+        "KAFKA_MIN_INSYNC_REPLICAS": "1" if pods == 2 else "2",
     }
 
 

@@ -321,14 +321,12 @@ def test_certificates_and_users_close_every_listener(tmp_path: Path) -> None:
     assert volumes == {"tls": "cert", "users": "people"}
 
 
-@pytest.mark.parametrize(
-    ("replicas", "copies", "in_sync"), [(1, "1", "1"), (2, "2", "1"), (3, "3", "2"), (5, "3", "2")]
-)
-def test_topics_have_as_many_replicas_as_there_are_nodes_for(
-    tmp_path: Path, replicas: int, copies: str, in_sync: str
-) -> None:
-    told = environment(render(tmp_path, replicas=replicas))
-    assert (told["KAFKA_DEFAULT_REPLICATION_FACTOR"], told["KAFKA_MIN_INSYNC_REPLICAS"]) == (copies, in_sync)
+@pytest.mark.parametrize(("replicas", "in_sync"), [(1, 2), (2, 1), (3, 2)])
+def test_a_pod_is_prepared_for_growth_and_is_one_of_its_seeds(tmp_path: Path, replicas: int, in_sync: int) -> None:
+    config = config_of(render(tmp_path, replicas=replicas))
+    assert "default.replication.factor" not in config.given
+    assert config.min_insync_replicas == in_sync
+    assert config.seeds[0].host == config.sprawl_peer_host.replace("sprawl-1", "sprawl-0")
 
 
 def test_two_renderings_are_the_same_so_that_no_sync_changes_the_secret(tmp_path: Path) -> None:

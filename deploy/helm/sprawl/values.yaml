@@ -65,7 +65,7 @@ apply:
 clusterId: ""
 
 # Broker settings with Kafka's names; docs/configuration.md lists them. By default, topics have three replicas and
-# min.insync.replicas=2, or less with fewer nodes. Lists may be YAML lists: {super.users: [User:admin, User:ops]}
+# min.insync.replicas=2, or less with fewer pods. Lists may be YAML lists: {super.users: [User:admin, User:ops]}
 settings: {}
 
 # Pods spread over zones, and each node gets its zone as broker.rack, so that replicas spread too. Your own broker.rack goes
