@@ -213,6 +213,9 @@ class Healing:
                     continue
                 if (new := _grown(old, wanted.count, places[wanted.shortage], candidates, fit, held)) != old:
                     growing.add(key)
+                    # Preferred leaders take turns, or else the first machine would lead all partitions.
+                    leader = sorted(new)[(topic.id.int + partition.index) % len(new)]
+                    new = (leader, *(node for node in new if node != leader))
                     reason = _GROWTH_REASONS[wanted.shortage].format(wanted.count)
                     yield MovePartition(Reassignment(topic.name, partition.index, new), old, reason)
 

@@ -347,7 +347,7 @@ def test_growth_gives_each_machine_one_replica_until_an_operator_removes_one() -
     world.image = replace(world.image, brokers=in_pairs)
     world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).note()])
     world.until_quiet()
-    assert world.image.topics["orders"].partitions[0].replicas == (1, 3)
+    assert sorted(world.image.topics["orders"].partitions[0].replicas) == [1, 3]
     assert any(all_wanted(world.image))
     world.then(elections.reassign(world.image, elections.Reassignment("orders", 0, (1,)), rules))
     assert world.until_quiet() == []
@@ -359,3 +359,10 @@ def test_notes_of_grown_and_purged_topics_end() -> None:
     assert sum(isinstance(action, MovePartition) for action in world.until_quiet()) == 1
     assert len(world.image.topics["orders"].partitions[0].replicas) == 3
     assert not any(all_wanted(world.image))
+
+
+def test_growth_spreads_preferred_leaders() -> None:
+    world = World(3, [(1,)] * 6)
+    world.then([WantedReplicas(TOPIC, 3, Shortage.MACHINES).note()])
+    world.until_quiet()
+    assert Counter(part.replicas[0] for part in world.image.topics["orders"].partitions) == {1: 2, 2: 2, 3: 2}
