@@ -8,11 +8,9 @@ from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.fields import Spec
 from sprawl.contract.groups import LAG_HISTORY, LAGS, LagPoint, OneGroup, TotalLag
-from sprawl.contract.loads import TRAFFIC, ClusterTraffic, TrafficPoint, TrafficQuery
+from sprawl.contract.loads import ClusterTraffic, TrafficPoint, TrafficQuery
 
 POINTS: Final = 60
-_DELAY_MS: Final = 10_000
-"""Nodes take samples this often."""
 
 
 class HistoryRoutes(HttpRoutes):
@@ -25,14 +23,17 @@ class HistoryRoutes(HttpRoutes):
     ) -> ClusterTraffic:
         """Recent traffic of clients, in steps of equal length."""
         step = minutes * 60_000 // POINTS
-        end = (self._cluster.runtime.clock.wall_ms() - _DELAY_MS) // _DELAY_MS * _DELAY_MS
+        sums = self._cluster.services.monitoring.traffic_sums
+        end = sums.sampled_until()
         times = [end - step * ago for ago in range(POINTS, -1, -1)]
-        answers = await self._cluster.calls.ask(TRAFFIC, TrafficQuery(topic or None, times), call.caller)
-        points = []
-        for number, time in enumerate(times[1:]):
-            known = [rates for answer in answers.by_node.values() if (rates := answer[number]) is not None]
-            points.append(TrafficPoint(time, *(round(sum(column) * 1000, 1) for column in zip(*known, strict=True))))
-        return ClusterTraffic(points, sorted(self._cluster.services.image().brokers.keys() - answers.by_node.keys()))
+        steps, missing = await sums.rates(TrafficQuery(topic or None, times), call.caller)
+        if topic:
+            sums.note_shown(topic)
+        points = [
+            TrafficPoint(time, *(round(rate * 1000, 1) for rate in rates or ()))
+            for time, rates in zip(times[1:], steps, strict=True)
+        ]
+        return ClusterTraffic(points, missing)
 
     @route("GET", "/v1/lags")
     async def list_lags(self, call: ApiCall) -> list[TotalLag]:

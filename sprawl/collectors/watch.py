@@ -205,6 +205,7 @@ class Watch:
         if self._installed:
             self._tasks.append(asyncio.create_task(self._run(), name="watch"))
             self._tasks.append(asyncio.create_task(self.traffic_drops.run(), name="traffic of topics"))
+            self._tasks.append(asyncio.create_task(self.services.monitoring.traffic_sums.run(), name="past traffic"))
             if otel is not None:
                 self._tasks.append(asyncio.create_task(otel.run(), name="metrics by OpenTelemetry"))
             if self.client_metrics_export is not None:

@@ -76,7 +76,7 @@ class TrafficPoint(Struct):
 
 class ClusterTraffic(Struct):
     points: list[TrafficPoint]
-    missing: Annotated[list[int], "Nodes that are down or did not answer: their traffic is not in it."]
+    missing: Annotated[list[int], "Nodes that are down or did not answer: their traffic may be missing."]
 
 
 class DiskFigures(Struct, kw_only=True):
@@ -126,6 +126,7 @@ class ClusterBackup(Struct):
 LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")
 """Returns None if nothing watches the node."""
 TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("traffic")
+KEPT_TRAFFIC: Final = NodeCall[TrafficQuery, list[tuple[float, float, float] | None]]("kept-traffic")
 """Returns bytes in, bytes out and records in per millisecond between each two times; None before the first sample."""
 DISK: Final = NodeCall[NoQuery, DiskFigures]("disk")
 BACKUP: Final = NodeCall[NoQuery, NodeBackup | None]("backup")

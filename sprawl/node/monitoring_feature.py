@@ -8,7 +8,7 @@ from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.client_facts import CLIENT_FACTS
 from sprawl.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
-from sprawl.contract.loads import LOAD, TRAFFIC, NodeLoad, TrafficQuery
+from sprawl.contract.loads import KEPT_TRAFFIC, LOAD, TRAFFIC, NodeLoad, TrafficQuery
 from sprawl.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
 from sprawl.contract.topics import SEGMENTS
 from sprawl.contract.unread import OPEN_TRANSACTIONS, UNREAD
@@ -20,6 +20,7 @@ from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.node.topic_queries import TopicQueries
+from sprawl.node.traffic_sums import TrafficSums
 from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.node.unread_queries import UnreadQueries
 from sprawl.quorum.image import ConfigKind
@@ -43,6 +44,7 @@ class MonitoringFeature(NodeFeature):
             lambda: node.image().configs.get(ConfigKind.CLIENT_METRICS, {}),
         )
         self.history = NodeHistory()
+        self.traffic_sums = TrafficSums(metadata.calls, node.image, node.runtime.clock)
         topics = TopicQueries(node, metadata, tiers, records, self.history)
         metadata.calls.serve(TOPIC_ACTIVITY, topics.activity)
         metadata.calls.serve(TOPIC_WRITERS, topics.writers)
@@ -54,6 +56,7 @@ class MonitoringFeature(NodeFeature):
         metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)
         metadata.calls.serve(LOAD, self._load)
         metadata.calls.serve(TRAFFIC, self._traffic)
+        metadata.calls.serve(KEPT_TRAFFIC, self._kept_traffic)
         metadata.calls.serve(LAGS, self._lags)
         metadata.calls.serve(EARLIER_LAGS, self._earlier_lags)
         metadata.calls.serve(LAG_HISTORY, self._lag_history)
@@ -64,9 +67,16 @@ class MonitoringFeature(NodeFeature):
         return self.history.load
 
     async def _traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
+        self._check_traffic(requester, query)
+        return self.history.rates(query.topic, query.times)
+
+    async def _kept_traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
+        self._check_traffic(requester, query)
+        return self.traffic_sums.kept(query)
+
+    def _check_traffic(self, requester: Requester, query: TrafficQuery) -> None:
         resource = CLUSTER if query.topic is None else topic(query.topic)
         check_access(self._authorizer, requester, Operation.DESCRIBE, resource)
-        return self.history.rates(query.topic, query.times)
 
     async def _lags(self, requester: Requester, _: NoQuery) -> list[SentLag]:
         return [

@@ -1,0 +1,49 @@
+"""Past traffic stays in the charts when nodes die and restart."""
+
+from __future__ import annotations
+
+import pytest
+
+from sprawl.contract.loads import TrafficQuery
+from sprawl.node.monitoring_feature import MonitoringFeature
+from tests.test_lost_majority_simulated import is_ready, quorum_of, until
+from tools.simulate.clients import TOPIC, ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulated_runtime import Simulation
+
+
+def monitoring_of(member: SimulatedMember) -> MonitoringFeature:
+    assert member.node is not None
+    assert member.node.services is not None
+    return member.node.services.monitoring
+
+
+@pytest.mark.parametrize("topic", [None, TOPIC])
+def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
+    async def story() -> None:
+        members = list(cluster.members.values())
+        cluster.start()
+        await until(lambda: all(map(is_ready, members)) and len(quorum_of(members[0]).voters) == 3)
+        await create(ClientLinks(world.driver.runtime, ["n1"]), partitions=1, replicas=3, min_isr=2)
+        await until(lambda: all(TOPIC in quorum_of(member).image.topics for member in members))
+        end = monitoring_of(members[0]).traffic_sums.sampled_until()
+        for member in members:
+            monitoring_of(member).history.note_traffic(end - 60_000, {TOPIC: (0, 0, 0)})
+            monitoring_of(member).history.note_traffic(end, {TOPIC: (60_000 * member.node_id, 0, 60_000)})
+        query = TrafficQuery(topic, [end - 120_000, end - 60_000, end])
+        expected = [None, pytest.approx((6, 0, 3))]
+        for dying, asked in zip(members, (members[2], *members[:2]), strict=True):
+            sums = monitoring_of(asked).traffic_sums
+            sums.note_shown(TOPIC)
+            await asked.machine.run(sums.keep())
+            dying.kill()
+            assert await asked.machine.run(sums.rates(query, None)) == (expected, [dying.node_id])
+            dying.restart()
+            await until(lambda: all(map(is_ready, members)))
+            rates, _ = await dying.machine.run(monitoring_of(dying).traffic_sums.rates(query, None))
+            assert rates == expected
+        cluster.stop()
+
+    with Simulation(1, strict=False) as world:
+        cluster = SimulatedCluster(world, 3)
+        world.run(story(), limit=400)
