@@ -25,6 +25,26 @@ metadata:
 data:
   replicas: "3"
 ---
+# A stopping pod reads the size, to learn whether it goes for good.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: sprawl-scale
+  labels:
+    app.kubernetes.io/name: sprawl
+rules:
+  - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get], resourceNames: [sprawl]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: sprawl-scale
+  labels:
+    app.kubernetes.io/name: sprawl
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: sprawl-scale}
+subjects:
+  - {kind: ServiceAccount, name: default}
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -140,13 +160,15 @@ spec:
           preStop:
             exec:
               command:
-              - sleep
-              - "5"
+              - python
+              - /opt/sprawl/kubernetes_stop.py
+              - "900"
         livenessProbe:
           httpGet:
             path: /livez
             port: http
             scheme: HTTP
+          terminationGracePeriodSeconds: 60
           timeoutSeconds: 5
         name: sprawl
         ports:
@@ -159,10 +181,11 @@ spec:
           name: http
         readinessProbe:
           httpGet:
-            path: /readyz
+            path: /availablez
             port: http
             scheme: HTTP
           periodSeconds: 5
+          timeoutSeconds: 5
         resources:
           limits:
             memory: 2Gi
@@ -182,6 +205,7 @@ spec:
             port: http
             scheme: HTTP
           periodSeconds: 2
+          terminationGracePeriodSeconds: 60
         volumeMounts:
         - mountPath: /var/lib/sprawl
           name: data
@@ -197,7 +221,7 @@ spec:
         runAsUser: 1000
         seccompProfile:
           type: RuntimeDefault
-      terminationGracePeriodSeconds: 60
+      terminationGracePeriodSeconds: 21660
       topologySpreadConstraints:
       - labelSelector:
           matchLabels:

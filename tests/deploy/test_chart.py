@@ -75,10 +75,10 @@ def config_of(manifests: Manifests) -> BrokerConfig:
 
 
 @cache
-def pod_program() -> SimpleNamespace:
+def pod_program(name: str = "pod") -> SimpleNamespace:
     with pytest.MonkeyPatch.context() as patch:
         patch.syspath_prepend(str(DEPLOY / "docker"))
-        return SimpleNamespace(**runpy.run_path(str(DEPLOY / "docker/kubernetes_pod.py")))
+        return SimpleNamespace(**runpy.run_path(str(DEPLOY / f"docker/kubernetes_{name}.py")))
 
 
 def test_the_plain_manifests_come_from_the_chart_and_fit_over_the_released_ones() -> None:
@@ -95,6 +95,34 @@ def test_a_change_of_size_restarts_no_pod(tmp_path: Path, autoscales: bool) -> N
     one, three, five = (render(tmp_path, replicas=pods, autoscaling={"enabled": autoscales}) for pods in (1, 3, 5))
     assert pod_of(one) == pod_of(three) == pod_of(five)
     assert len(config_of(five).seeds) == config_of(five).sprawl_expected_nodes == 5
+
+
+@pytest.mark.parametrize(
+    ("sizes", "codes", "leaves"),
+    [
+        ([4], [0], [False]),
+        ([0], [0], [False]),
+        ([3, 3, 3], [7, 5, 0], [True, True, True]),
+        ([3, 5], [7, 0], [True, False]),
+    ],
+    ids=["restart", "all stop", "smaller", "raised again"],
+)
+def test_only_a_pod_beyond_the_size_leaves(sizes: list[int], codes: list[int], leaves: list[bool]) -> None:
+    calls: list[bool] = []
+
+    def prepare_stop(*flags: str) -> int:
+        calls.append("--leave" in flags)
+        return codes[len(calls) - 1]
+
+    assert pod_program("stop").prepare(3, iter(sizes).__next__, prepare_stop, "900") == 0
+    assert calls == leaves
+
+
+def test_a_pod_has_time_to_leave_but_a_hung_one_is_killed_soon(tmp_path: Path) -> None:
+    pod = pod_of(render(tmp_path, leaveSeconds=2_000_000))["spec"]
+    [node] = pod["containers"]
+    assert [part["terminationGracePeriodSeconds"] for part in (pod, node["livenessProbe"])] == [2_000_060, 60]
+    assert node["readinessProbe"]["httpGet"]["path"] == "/availablez"
 
 
 def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) -> None:
@@ -194,7 +222,7 @@ def test_own_variables_and_settings_replace_those_of_the_chart(tmp_path: Path) -
 def test_values_that_an_earlier_release_lacks_may_be_missing(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` takes the defaults of the earlier chart."""
     added = "nodesPerPod defaults fullnameOverride imagePullSecrets listeners authorizer apply podOverlay"
-    missing: dict[str, Any] = dict.fromkeys(added.split())
+    missing: dict[str, Any] = dict.fromkeys([*added.split(), "stopWaitSeconds", "leaveSeconds"])
     assert render(tmp_path, **SECURE, **missing) == render(tmp_path, **SECURE)
 
 
@@ -234,7 +262,8 @@ def test_helm_values_change_manifests(tmp_path: Path) -> None:
         tolerations=[{"key": "kafka", "operator": "Exists"}],
         storage={"size": "1Ti", "className": "fast"},
     )
-    assert not {kind for kind, _ in found} & {"Secret", "Role", "ServiceAccount"}
+    assert not {kind for kind, _ in found} & {"Secret", "ServiceAccount"}
+    assert found["Role", "sprawl-scale"]["rules"][0]["verbs"] == ["get"]
     assert found["ServiceMonitor", "sprawl"]["spec"]["endpoints"][0]["interval"] == "5s"
     nodes = found["StatefulSet", "sprawl"]["spec"]
     assert nodes["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "fast"
@@ -264,7 +293,11 @@ def test_pods_get_credentials_and_may_change_their_number(tmp_path: Path) -> Non
     assert pod["containers"][0]["envFrom"] == [{"secretRef": {"name": "aws"}}]
     assert found["ServiceAccount", pod["serviceAccountName"]]["metadata"]["annotations"] == role
     [rule] = found["Role", "sprawl-scale"]["rules"]
-    assert (rule["resources"], rule["resourceNames"], rule["verbs"]) == (["statefulsets/scale"], ["sprawl"], ["patch"])
+    assert (rule["resources"], rule["resourceNames"], rule["verbs"]) == (
+        ["statefulsets/scale"],
+        ["sprawl"],
+        ["get", "patch"],
+    )
     command = environment(found)["SPRAWL_AUTOSCALE_COMMAND"].split()
     assert command == ["python", "/opt/sprawl/kubernetes_scale.py", "sprawl", "{nodes}"]
     assert (DEPLOY / "docker/kubernetes_scale.py").exists()

@@ -149,6 +149,22 @@ def test_only_a_new_release_gets_an_authorizer_direct_routing_and_several_nodes(
     assert choices("old") == ["StandardAuthorizer", "any", "1"]
 
 
+def test_a_smaller_size_is_refused_where_pods_cannot_leave(kubernetes: Kubernetes) -> None:
+    kubernetes.install("sized", replicas=5)
+    released = {"serviceAccountName": "sized", "containers": [{"name": "sprawl", "image": "sprawl"}]}
+    pod = json.dumps({"metadata": {"name": "sized-3"}, "spec": released}).encode()
+    kubernetes.resources("/api/v1/namespaces/default/pods").ask("POST", "", pod)
+    for pods, message in ((2, "Keep replicas=3"), (3, "sized-3 cannot move")):
+        with pytest.raises(AssertionError, match=message):
+            kubernetes.install("sized", replicas=pods)
+    kubernetes.install("sized", replicas=0)
+    with pytest.raises(AssertionError, match="Upgrade with replicas=5"):
+        kubernetes.install("sized", replicas=4)
+    for pods in (5, 4):
+        kubernetes.install("sized", replicas=pods)
+    assert kubernetes.resources_of_pods("sized", STATEFUL_SETS).ask("GET", "/sized/scale")["spec"] == {"replicas": 4}
+
+
 def test_upgrade_keeps_the_pods_that_the_controller_added(kubernetes: Kubernetes) -> None:
     """Helm 4 refuses to change a field that another client has set."""
     kubernetes.install("scaled", autoscaling={"enabled": True})

@@ -1,4 +1,5 @@
-# Number of pods. A cluster of three survives the loss of one. A change restarts no other pod.
+# Number of pods. A cluster of three survives the loss of one. A change restarts no other pod. Pods that go first move
+# their replicas to the others. A cluster cannot shrink to one or two pods; 0 stops all, and keeps the data.
 replicas: 3
 
 # A node uses one core. `auto`: a node for each whole core in `resources`, if each gets 1Gi of memory; one node with
@@ -78,6 +79,10 @@ zones:
 
 # Seconds that a stopping node has to hand over its partitions and to complete requests.
 drainSeconds: 40
+# Before that, a pod waits at most this long until the cluster can do without it.
+stopWaitSeconds: 900
+# Time for moving all replicas of a pod that goes, after `replicas` was lowered. Then Kubernetes kills the pod.
+leaveSeconds: 21600
 
 # Further environment variables of the nodes, such as OTEL_EXPORTER_OTLP_ENDPOINT, and secrets or config maps with
 # variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the cloud tier.

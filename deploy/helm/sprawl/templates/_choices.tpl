@@ -12,6 +12,26 @@
 {{- end }}
 {{- end }}
 
+{{- /* The number of pods, which a stopped cluster keeps. Refuses a smaller number if the pods cannot leave safely. */}}
+{{- define "sprawl.size" -}}
+{{- $name := include "sprawl.name" . }}
+{{- $wanted := int .Values.replicas }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 | int }}
+{{- $present := $running | default (lookup "v1" "ConfigMap" .Release.Namespace (print $name "-size") | dig "data" "replicas" 1) | int }}
+{{- if and $wanted (lt $wanted $present) (not .Values.autoscaling.enabled) }}
+{{- if lt $wanted 3 }}
+{{- fail (printf "replicas=%d: partitions and the metadata quorum would lose replicas that have no other pod to go to. Keep replicas=%d, or copy the topics to a smaller release with `sprawl-admin link`" $wanted (min $present 3)) }}
+{{- end }}
+{{- range $number := untilStep $wanted $present 1 }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" $name $number) }}
+{{- if or (not $running) (and $pod (not (contains "kubernetes_stop.py" (toJson $pod.spec)))) }}
+{{- fail (printf "replicas=%d: pod %s-%d cannot move its replicas away, because it is stopped or comes from an earlier chart. Upgrade with replicas=%d, wait for `kubectl rollout status statefulset/%s`, then lower the number" $wanted $name $number $present $name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $wanted | default $present }}
+{{- end }}
+
 {{- define "sprawl.hasLogins" -}}
 {{- if or .Values.users.existingSecret (and .Values.tls.existingSecret (eq .Values.tls.clientAuth "required")) }}true{{ end }}
 {{- end }}

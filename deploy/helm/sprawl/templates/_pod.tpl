@@ -4,6 +4,8 @@
 {{- $zones := .Values.zones | default dict }}
 {{- $listeners := include "sprawl.listeners" . | fromYamlArray }}
 {{- $scheme := empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
+{{- $stopSeconds := add .Values.drainSeconds 20 }}
+{{- $waitSeconds := .Values.stopWaitSeconds | default 900 | int }}
 {{- $secrets := dict "tls" .Values.tls.existingSecret "users" .Values.users.existingSecret }}
 {{- range $listeners }}{{ $_ := set $secrets (print "tls-" .name) .tlsSecret }}{{ end }}
 metadata:
@@ -17,7 +19,7 @@ metadata:
     prometheus.io/port: "9644"
     prometheus.io/scheme: {{ lower $scheme }}
 spec:
-  terminationGracePeriodSeconds: {{ add .Values.drainSeconds 20 }}
+  terminationGracePeriodSeconds: {{ .Values.leaveSeconds | default 21600 | max $waitSeconds | add $stopSeconds }}
   securityContext:
     runAsNonRoot: true
     runAsUser: 1000
@@ -101,15 +103,18 @@ spec:
         httpGet: {path: /startupz, port: http, scheme: {{ $scheme }}}
         periodSeconds: 2
         failureThreshold: 450
+        terminationGracePeriodSeconds: {{ $stopSeconds }}
       livenessProbe:
         httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
         timeoutSeconds: 5
+        terminationGracePeriodSeconds: {{ $stopSeconds }}
       readinessProbe:
-        httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+        httpGet: {path: /availablez, port: http, scheme: {{ $scheme }}}
         periodSeconds: 5
+        timeoutSeconds: 5
       lifecycle:
         preStop:
-          exec: {command: ["sleep", "5"]}
+          exec: {command: [python, /opt/sprawl/kubernetes_stop.py, "{{ $waitSeconds }}"]}
       resources: {{ toJson .Values.resources }}
       volumeMounts:
         - {name: data, mountPath: /var/lib/sprawl}

@@ -1,4 +1,5 @@
 {{- $name := include "sprawl.name" . }}
+{{- $account := (include "sprawl.overlaidPod" . | fromYaml).spec.serviceAccountName | default "default" }}
 {{- if include "sprawl.hasAccount" . }}
 apiVersion: v1
 kind: ServiceAccount
@@ -11,8 +12,8 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 {{- end }}
-{{- if .Values.autoscaling.enabled }}
 ---
+# A stopping pod reads the size, to learn whether it goes for good.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -20,7 +21,7 @@ metadata:
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 rules:
-  - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [patch], resourceNames: [{{ $name }}]}
+  - {apiGroups: [apps], resources: [statefulsets/scale], verbs: [get{{ if .Values.autoscaling.enabled }}, patch{{ end }}], resourceNames: [{{ $name }}]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
@@ -30,8 +31,7 @@ metadata:
     {{- include "sprawl.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-scale}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
-{{- end }}
+  - {kind: ServiceAccount, name: {{ $account }}}
 {{- if not .Values.existingSecret }}
 ---
 # Pods make the secret when they first start, and read it from then on: one made here would change with each rendering.
@@ -53,7 +53,7 @@ metadata:
     {{- include "sprawl.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-secret}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}
 {{- end }}
 {{- if include "sprawl.readsNodes" . }}
 {{- $role := printf "%s-%s-zone" .Release.Namespace $name }}
@@ -75,5 +75,5 @@ metadata:
     {{- include "sprawl.labels" . | nindent 4 }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $role }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $account }}, namespace: {{ .Release.Namespace }}}
 {{- end }}

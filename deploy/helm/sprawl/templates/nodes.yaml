@@ -7,7 +7,7 @@ metadata:
   labels:
     {{- include "sprawl.labels" . | nindent 4 }}
 data:
-  replicas: {{ max 1 .Values.replicas | quote }}
+  replicas: {{ include "sprawl.size" . | quote }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
