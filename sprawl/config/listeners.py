@@ -160,6 +160,13 @@ def endpoints_of(
     return tuple(sorted(endpoints, key=lambda each: each.name != between_nodes.upper()))
 
 
+def has_logins(listeners: str, protocol_map: str, client_auth: str) -> bool:
+    """Returns True if the clients of some listener log in. Takes the settings as a running broker describes them."""
+    by_name = _protocols(protocol_map, "")
+    protocols = {by_name.get(name_of(listener), "") for listener in split_list(listeners)}
+    return any(each.startswith("SASL") or (each == "SSL" and client_auth == "required") for each in protocols)
+
+
 def lack_of(endpoint: ListenerEndpoint, knows_clients: bool) -> str:
     """Returns the protection that a listener lacks, in words; empty if it lacks none."""
     if not endpoint.encrypted:

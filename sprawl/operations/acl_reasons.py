@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.config.delays import DELIVER_TO, target_of
+from sprawl.config.listeners import has_logins
 from sprawl.contract.access import ExplainedAccess
 from sprawl.operations.acls import Rule, What, entries
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -43,6 +44,7 @@ OPTIONS: Final = {
 }
 """Names of the resource types in commands."""
 _AUTHORIZER: Final = "authorizer.class.name"
+_OF_LOGINS: Final = ("listeners", "listener.security.protocol.map", "ssl.client.auth")
 _SUPER_USERS: Final = "super.users"
 _OPEN: Final = (False, None, True)
 _EVERYONE: Final = "allow.everyone.if.no.acl.found"
@@ -63,6 +65,7 @@ class Settings:
     super_users: frozenset[str] | None = frozenset()
     everyone: bool | None = False
     """True if resources without an entry are open to all."""
+    has_logins: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,8 +191,9 @@ def answered(question: AccessQuestion, found: Iterable[AclEntry], settings: Sett
 
 async def access_settings(cluster: ClusterQueries) -> Settings:
     broker = str((await cluster.brokers())[0])
+    keys = [_AUTHORIZER, _SUPER_USERS, _EVERYONE, *_OF_LOGINS]
     try:
-        known = {one.name: one.value for one in await settings_of(cluster, "broker", broker)}
+        known = {one.name: one.value for one in await settings_of(cluster, "broker", broker, keys)}
     except ClusterRefusedError as problem:
         if problem.exit_code != DENIED:
             raise
@@ -200,6 +204,7 @@ async def access_settings(cluster: ClusterQueries) -> Settings:
         checked=known.get(_AUTHORIZER) != "",
         super_users=None if users is None else frozenset(each.strip() for each in users.split(";")),
         everyone=None if everyone is None else everyone.strip().lower() == "true",
+        has_logins=has_logins(*(known.get(key) or "" for key in _OF_LOGINS)),
     )
 
 

@@ -65,9 +65,11 @@ async def describe_settings(
     return [row for row in rows if everything or row.set_by != _ALL_BROKERS or row.value != row.default]
 
 
-async def settings_of(cluster: ClusterQueries, kind: str, name: str) -> list[DescribeConfigsResourceResult]:
-    """Returns the broker's own description of the settings, by name."""
-    wanted = DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=None)
+async def settings_of(
+    cluster: ClusterQueries, kind: str, name: str, keys: list[str] | None = None
+) -> list[DescribeConfigsResourceResult]:
+    """Returns the broker's own description of these settings or of all, by name."""
+    wanted = DescribeConfigsResource(resource_type=KINDS[kind], resource_name=name, configuration_keys=keys)
     request = DescribeConfigsRequest(resources=[wanted], include_synonyms=True)
     (result,) = (await cluster.ask(request, DescribeConfigsResponse, _whom(kind, name))).results
     must_succeed(f"{kind} {name}", result)

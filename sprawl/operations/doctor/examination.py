@@ -145,8 +145,10 @@ async def facts_of(
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
         unknown[DoctorCheck.MACHINES] = f"what stops with a machine is not known without {missing}"
     access, topic_acls = Settings(), list[AclEntry]()
-    if delay_targets(settings) and not silent:
-        access, topic_acls = await attempt(DoctorCheck.SETTINGS, _topic_access(cluster), (access, topic_acls))
+    if not silent and (not quick or delay_targets(settings)):
+        access = await attempt(DoctorCheck.SETTINGS, access_settings(cluster), access)
+        if access.checked and delay_targets(settings):
+            topic_acls = await attempt(DoctorCheck.SETTINGS, entries(cluster, [TOPIC_RULES]), topic_acls)
     closed_ports = await _closed_ports(cluster, brokers, {*silent, *fenced})
     facts = Facts(
         access=access,
@@ -220,11 +222,6 @@ async def _closed_ports(
     }
     closed = await asyncio.gather(*(cluster.is_port_closed(*address) for address in own.values()))
     return dict(zip(own, closed, strict=True))
-
-
-async def _topic_access(cluster: ClusterQueries) -> tuple[Settings, list[AclEntry]]:
-    settings = await access_settings(cluster)
-    return settings, await entries(cluster, [TOPIC_RULES]) if settings.checked else []
 
 
 async def _start_command(cluster: ClusterQueries, broker: int) -> str:

@@ -46,7 +46,7 @@ class Facts:
     settings: Mapping[str, Mapping[str, str]]
     """Settings of each topic that concern the safety of its records."""
     topic_acls: Sequence[AclEntry] = ()
-    """Is only collected in clusters with delay topics, as is `access`."""
+    """Is only collected in clusters with delay topics."""
     access: Settings = field(default_factory=Settings)
     deserted: Collection[str] = ()
     """Groups without members."""

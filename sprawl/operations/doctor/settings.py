@@ -28,6 +28,7 @@ UNCLEAN_ELECTION: Final = ProblemKind("unclean-election", DoctorCheck.SETTINGS, 
 NO_SPARE_REPLICA: Final = ProblemKind("no-spare-replica", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
 ONE_COPY: Final = ProblemKind("one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
 ACL_BYPASSED: Final = ProblemKind("acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
+NO_AUTHORIZER: Final = ProblemKind("no-authorizer", DoctorCheck.SETTINGS, Level.WARNING, "security.md#permissions")
 FEATURE_LOW: Final = ProblemKind("feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
 SHRUNK: Final = ProblemKind(
     "shrunk", DoctorCheck.SETTINGS, Level.ADVICE, "operations.md#a-majority-of-the-voters-is-lost"
@@ -35,7 +36,7 @@ SHRUNK: Final = ProblemKind(
 
 
 def check_settings(facts: Facts) -> Iterator[Finding]:
-    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls):
+    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls, _missing_authorizer):
         yield from check(facts)
 
 
@@ -127,6 +128,16 @@ def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
         cause = f"an ACL denies {principal} writes to {targets[name]}, but this delay topic delivers its records there"
         command = f"sprawl-admin acl create {shlex.quote(principal)} write --topic {name} --deny"
         yield ACL_BYPASSED.about([Subject.topic(name)], cause, command=command)
+
+
+def _missing_authorizer(facts: Facts) -> Iterator[Finding]:
+    if facts.access.has_logins and not facts.access.checked:
+        cause = "clients log in, but there is no authorizer: each user may read and delete everything"
+        step = (
+            "restart the nodes with authorizer.class.name=StandardAuthorizer and super.users (in the Helm chart: "
+            "authorizer=true). Add allow.everyone.if.no.acl.found=true until all applications have their ACLs"
+        )
+        yield NO_AUTHORIZER.about([], cause, step)
 
 
 def _features(facts: Facts) -> Iterator[Finding]:
