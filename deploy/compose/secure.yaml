@@ -8,6 +8,9 @@ x-environment: &environment
   KAFKA_LISTENERS: INSIDE://:19092,OUTSIDE://:9092
   KAFKA_LISTENER_SECURITY_PROTOCOL_MAP: INSIDE:SASL_SSL,OUTSIDE:SASL_SSL
   KAFKA_SASL_ENABLED_MECHANISMS: SCRAM-SHA-512
+  # Without these two lines, each user may do everything. With them, all users but admin need ACLs.
+  # KAFKA_AUTHORIZER_CLASS_NAME: StandardAuthorizer
+  # KAFKA_SUPER_USERS: User:admin
   KAFKA_SSL_KEYSTORE_LOCATION: /etc/sprawl/node.pem
 x-node: &node
   volumes: ["./secrets:/etc/sprawl:ro"]

@@ -1,5 +1,5 @@
 #!/opt/sprawl/bin/python
-# ruff: noqa: PTH119, TID251, T201, S108, PTH110, PTH113, PTH123, S603, S606, S607
+# ruff: noqa: PTH119, TID251, T201, S108, PTH110, PTH113, PTH123, PTH207, S603, S606, S607
 """Starts a node in a container, from the variables that Apache Kafka's image takes, or Bitnami's (`KAFKA_CFG_*`).
 
 In: the environment, and the `server.properties` that those images would read. Out: the same with what they have by
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import argparse
 import base64
+import glob
 import hashlib
 import os
 import re
@@ -380,6 +381,8 @@ def prepare(env: dict[str, str], flags: Sequence[str], *, shared: bool) -> None:
             print(OPEN_TO_NODES, file=sys.stderr)
         command += ["--secret-file", private_file(f"{TEMPORARY}/cluster.secret", secret(env) + "\n")]
     env.pop("SPRAWL_CLUSTER_SECRET", None)
+    if glob.glob("node-*.moving", root_dir=env["KAFKA_LOG_DIRS"]):
+        return  # the start completes the interrupted move of a single node
     done = subprocess.run(command, env=env, stdout=subprocess.DEVNULL)
     if done.returncode:
         sys.exit(done.returncode)

@@ -24,11 +24,11 @@ from sprawl.admin.client_settings import Profiles, save
 from sprawl.admin.target import profiles_path
 from sprawl.config.access import principals_in
 from sprawl.config.definitions import ConfigError
-from sprawl.config.members import directory_of
 from sprawl.node.initial_users import read_users
 from sprawl.operations.errors import USAGE
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.certificate_principals import subject_of
+from sprawl.server.data_directory import MOVING
 from sprawl.server.supervisor import nodes_for_cores
 
 MOUNTS = Path("/etc/sprawl")
@@ -56,7 +56,9 @@ def start_flags(env: Mapping[str, str]) -> list[str]:
     """Starts at least the nodes that have directories, because their partitions need them."""
     data_dir, first_id = env.get("KAFKA_LOG_DIRS", DATA), int(env["KAFKA_NODE_ID"])
     nodes = nodes_for_cores(data_dir, first_id, int(env["POD_NODES"]), ID_STEP)
-    if nodes == 1 and not Path(directory_of(data_dir, first_id)).exists():
+    # Partitions of a topic `node` have directories with such names, too.
+    has_moved = not Path(data_dir, "node.sqlite").exists() and Path(data_dir, f"node-{first_id}").exists()
+    if nodes == 1 and not has_moved and not Path(data_dir, f"node-{first_id}{MOVING}").exists():
         return []
     return [f"--nodes={nodes}", "--restart"]
 
@@ -65,7 +67,8 @@ def tool_settings(env: Mapping[str, str], mounts: Path) -> dict[str, str]:
     """Returns a client's settings for the first listener. Raises `ConfigError`."""
     settings = {}
     tls, users = mounts / "tls", mounts / "users/users"
-    if tls.exists():
+    has_tls = (tls / "tls.crt").exists()
+    if has_tls:
         # Without an authority, the tool trusts the chain of the nodes' certificate.
         authorities = [file for file in (tls / "ca.crt", tls / "tls.crt") if file.exists()]
         settings["ssl.truststore.location"] = ",".join(map(str, authorities))
@@ -78,9 +81,9 @@ def tool_settings(env: Mapping[str, str], mounts: Path) -> dict[str, str]:
             mechanisms = env["KAFKA_SASL_ENABLED_MECHANISMS"]
             mechanism = "SCRAM-SHA-256" if "SCRAM-SHA-256" in mechanisms else "SCRAM-SHA-512"
             settings |= {"sasl.mechanism": mechanism, "sasl.username": name, "sasl.password": passwords[name]}
-    elif tls.exists() and env.get("KAFKA_SSL_CLIENT_AUTH") == "required":
+    elif has_tls and env.get("KAFKA_SSL_CLIENT_AUTH") == "required":
         settings["ssl.keystore.location"] = f"{tls}/tls.key,{tls}/tls.crt"
-    protocol = ("SASL_" if users.exists() else "") + ("SSL" if tls.exists() else "PLAINTEXT")
+    protocol = ("SASL_" if users.exists() else "") + ("SSL" if has_tls else "PLAINTEXT")
     return {**settings, "security.protocol": protocol}
 
 

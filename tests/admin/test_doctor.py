@@ -28,6 +28,7 @@ from sprawl.contract.diagnosis import (
 )
 from sprawl.contract.verdicts import VerdictKind
 from sprawl.operations import listings
+from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk, Held
 from sprawl.operations.doctor import examination
 from sprawl.operations.doctor.brokers import BROKER_DOWN
@@ -140,6 +141,7 @@ LATE = VoterLag(2, 60_000)
             Level.ADVICE,
             "unclean-election",
         ),
+        (replace(WELL, access=Settings(checked=False, has_logins=True)), "settings", Level.WARNING, "no-authorizer"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "4"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "1"}}), "settings", Level.ADVICE, "one-copy"),

@@ -6,7 +6,15 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.listeners import HttpAddress, ListenerEndpoint, address, http_address, is_loopback, seeds_of
+from sprawl.config.listeners import (
+    HttpAddress,
+    ListenerEndpoint,
+    address,
+    has_logins,
+    http_address,
+    is_loopback,
+    seeds_of,
+)
 
 
 def endpoints(**given: str) -> tuple[ListenerEndpoint, ...]:
@@ -210,3 +218,16 @@ def test_listeners_without_protection_are_named() -> None:
     assert [each.split()[0] for each in BrokerConfig.of({**given, **own}).exposed] == ["SSL", "http"]
     safe = {**own, "ssl.client.auth": "required", "sprawl.http.listener": "127.0.0.1:9644"}
     assert BrokerConfig.of({**given, **safe}).exposed == BrokerConfig().exposed == ()
+
+
+@pytest.mark.parametrize(
+    ("listeners", "client_auth", "expected"),
+    [
+        ("PLAINTEXT://:1", "required", False),
+        ("SSL://:1", "requested", False),
+        ("SSL://:1", "required", True),
+        ("PLAINTEXT://:1, outside://:2", "none", True),
+    ],
+)
+def test_only_listeners_in_use_count_for_logins(listeners: str, client_auth: str, expected: bool) -> None:
+    assert has_logins(listeners, "OUTSIDE:SASL_SSL", client_auth) is expected

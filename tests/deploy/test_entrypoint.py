@@ -173,3 +173,16 @@ def test_the_zone_of_a_pod_is_its_rack_unless_one_is_set(container: Container) -
     without = container.run("entrypoint.py", POD_ZONE="")
     assert "KAFKA_BROKER_RACK" not in without.stdout
     assert "zones.readNodes=true" in without.stderr
+
+
+def test_several_nodes_get_the_clusters_id_and_a_single_node_keeps_its_files(tmp_path: Path) -> None:
+    def prepared(name: str, *flags: str) -> list[str]:
+        data = tmp_path / name
+        variables = {**os.environ, "PATH": f"{sys.prefix}/bin", "KAFKA_LOG_DIRS": str(data), "KAFKA_NODE_ID": "2"}
+        runpy.run_path(str(ENTRYPOINT))["prepare"](variables, flags, shared=False)
+        return [str(file.parent.relative_to(data)) for file in data.rglob("node.sqlite")]
+
+    assert prepared("several", "--nodes", "auto") == ["node-2"]
+    assert prepared("single") == prepared("single", "--nodes=2") == ["."]
+    (tmp_path / "interrupted/node-2.moving").mkdir(parents=True)
+    assert prepared("interrupted", "--nodes=2") == []
