@@ -112,7 +112,7 @@ def main() -> None:
     tool = tool_settings(env, MOUNTS)
     save(Path(profiles_path()), Profiles("pod", {"pod": tool}))
     if action == "apply":
-        command = ["sprawl-admin", "apply", "--yes", "--output=table", *words]
+        command = ["sprawl-admin", "--profile=pod", "apply", "--yes", "--output=table", *words]
         sys.exit(retried(lambda: subprocess.call(command), APPLY_SECONDS))
     env = node_variables(env, int((MOUNTS / "size/replicas").read_text())) | env
     if "POD_FIRST_SUPER_USER" in env and not env.get("KAFKA_SUPER_USERS"):
