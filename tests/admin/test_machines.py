@@ -236,3 +236,11 @@ def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monke
     ask(cluster, "broker", "resume", "--machine", "m1")
     ask(cluster, *may_stop, "--wait")
     assert all(replicas_by_broker(cluster).values())
+
+
+def test_one_replica_is_right_for_one_node_and_gets_one_command_on_several_machines() -> None:
+    narrow = replace(SPREAD, placed=(placed(replicas=(1,)),))
+    assert "sprawl-admin topic grow --yes" in [finding.command for finding in diagnose(narrow)]
+    assert "sprawl-admin topic grow --yes" in str(answers(narrow)["machine a"].remedy)
+    alone = replace(narrow, active=(1,), machines={1: "a"})
+    assert [finding.level for finding in diagnose(alone) if finding.check == "settings"] == [Level.OK]

@@ -76,6 +76,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
     for place in facts.placed:
         if place.topic not in growing:
             widths[place.topic] = min(len(place.replicas), widths.get(place.topic, len(place.replicas)))
+    is_one_machine = len(set(facts.machines.values())) == 1
     alone = sorted(topic for topic, width in widths.items() if width == 1 and len(facts.active) > 1)
     internal = facts.internal_topics
     cause = "only one replica: its records are lost if the broker's disk fails"
@@ -83,7 +84,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         step = "wait: the cluster adds replicas to internal topics"
         yield ONE_REPLICA.about(topics_of(names), cause, step, level=Level.WARNING)
     if names := [topic for topic in alone if topic not in internal]:
-        if len(set(facts.machines.values())) > 1:
+        if facts.machines and not is_one_machine:
             yield ONE_REPLICA.about(topics_of(names), cause, command=GROW_COMMAND)
         else:
             command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
@@ -104,7 +105,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             if least == width == 2 < len(facts.active):  # with min.insync.replicas=1, records may have only one copy
                 command = f"sprawl-admin topic alter {topic} --replicas 3"
             yield NO_SPARE_REPLICA.about([Subject.topic(topic)], cause, command=command)
-        elif least > width == 1:
+        elif least > width == 1 and not is_one_machine:  # one machine has the setting for the day on which it grows
             cause = f"min.insync.replicas={least} with 1 replica: acknowledged records have only one copy"
             command = f"sprawl-admin topic alter {topic} --replicas {least + 1}"
             if least >= len(facts.active):
