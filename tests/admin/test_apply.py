@@ -123,6 +123,7 @@ def test_a_topic_grows_with_a_warning_and_never_shrinks(apply):
     larger = "topics: {growing: {partitions: 3, replicas: 2}}"
     assert "keys get another partition" in apply(larger, "--yes").stdout
     assert plan(apply(larger)) == []
+    assert "copies of the records are deleted" in apply("topics: {growing: {replicas: 1}}").stdout
     assert apply("topics: {growing: {partitions: 1}}", "--yes", "--prune").exit_code == CONFLICT
 
 

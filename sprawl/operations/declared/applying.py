@@ -141,6 +141,8 @@ class FilePlan:
                 return [change("alter", "partitions", str(step.present), str(step.wanted), note)]
             case ReplicasStep():
                 note = "`sprawl-admin partition moves` shows the progress"
+                if step.present is not None and step.wanted < step.present:
+                    note = "copies of the records are deleted; without `replicas` in the file, the topic keeps them"
                 return [change("alter", "replicas", str(step.present or "mixed"), str(step.wanted), note)]
             case SettingsStep():
                 return [row async for row in self._setting_changes(step)]
