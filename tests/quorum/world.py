@@ -61,7 +61,7 @@ class Member:
 
     async def create(self, *names: str) -> list[UUID]:
         """Topics of one partition; fails if one of them does."""
-        made = await self.controller.create_topics([WantedTopic(name, partitions=1) for name in names])
+        made = await self.controller.create_topics([WantedTopic(name, 1, replication_factor=1) for name in names])
         for each in made:
             if isinstance(each, ApiError):
                 raise each
