@@ -33,7 +33,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start hello test lint unit oldest search compiled compat kafka minio emulators bench docs lock release clean
+.PHONY: help setup start hello test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -143,6 +143,9 @@ compiled: $(TOOLS) ## compile the data path, and print the directory for PYTHONP
 compat: $(TOOLS) minio emulators ## test real clients with a real, compiled broker, and print the matrix
 	$(COMPILED_BUILD) && $(WITH_BUILD) \
 	$(BIN)/python -m tools.run_tests compat_tests -n 3 --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS)
+
+kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; names missing programs)
+	$(BIN)/python -m tools.kubernetes $(ARGS)
 
 bench: $(TOOLS) ## measure the hot paths, and compare with Apache Kafka (needs Java and Maven)
 	$(COMPILED_BUILD) && for one in $(BENCHES); do $(WITH_BUILD) $(BIN)/python -m tools.bench.$$one || exit 1; done

@@ -1,0 +1,94 @@
+"""The trials: an operator's work on a release of three pods, while a producer writes.
+
+Copies are throttled, so that little data takes as long as a large volume: 60 MB stand for 40 GB at the default rate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from tools.kubernetes.control_plane import Manifest
+from tools.kubernetes.host import RigError, execute, report
+from tools.kubernetes.rig import BOOTSTRAP, CHECKOUT, LONGEST_STEP_SECONDS, RELEASE, KubernetesRig
+from tools.kubernetes.workload import PARTITIONS, TOPIC, RigWorkload, WorkloadResult
+
+_COPY_BYTES_PER_SECOND: Final = 100_000
+_RELEASE_0_3_0: Final = "7940ad0"
+
+
+def drain_machines(rig: KubernetesRig, _: Manifest) -> None:
+    for machine in sorted({pod.machine for pod in rig.running.values()}):
+        rig.drain(machine)
+    rig.settle()
+
+
+def resize(rig: KubernetesRig, values: Manifest) -> None:
+    pods = rig.running
+    brokers = {broker["id"] for broker in rig.admin("broker", "list")}
+    rig.deploy({**values, "replicas": 5})
+
+    def have_moved() -> bool:
+        """Returns True once the new pods hold as much as a whole copy of the topic."""
+        partitions = rig.admin("partition", "list", TOPIC)
+        return sum(broker not in brokers for partition in partitions for broker in partition["in_sync"]) >= PARTITIONS
+
+    def are_unregistered() -> bool:
+        return {broker["id"] for broker in rig.admin("broker", "list")} == brokers
+
+    rig.threads.wait_for("replicas on the new pods", have_moved, LONGEST_STEP_SECONDS, pause=20)
+    rig.deploy(values)
+    rig.threads.wait_for("the removed brokers to be unregistered", are_unregistered, 120)
+    if rig.running != pods:
+        raise RigError("the change of size has restarted other pods")
+
+
+def upgrade(rig: KubernetesRig, values: Manifest) -> None:
+    rig.deploy(values)
+
+
+def drain_and_resize(rig: KubernetesRig, values: Manifest) -> None:
+    drain_machines(rig, values)
+    execute("kubectl", "uncordon", "machine-0", "machine-1", "machine-2")
+    resize(rig, values)
+
+
+@dataclass(frozen=True, slots=True)
+class ChartTrial:
+    work: Callable[[KubernetesRig, Manifest], None]
+    copy_seconds: int = 600
+    """Time that a pod with an empty volume needs for its replicas."""
+    has_local_disks: bool = False
+    start_delay: float = 5
+    first_version: str = CHECKOUT
+
+    def run(self, rig: KubernetesRig, nodes_per_pod: int) -> WorkloadResult:
+        """Raises `RigError`."""
+        settings = {"sprawl.rebuild.bytes.per.second": _COPY_BYTES_PER_SECOND, "sprawl.weight.ramp.step.ms": 1000}
+        values = {"settings": settings, "nodesPerPod": nodes_per_pod}
+        rig.image(CHECKOUT)
+        rig.has_local_disks = self.has_local_disks
+        rig.deploy(values, self.first_version)
+        rig.admin("topic", "create", TOPIC, f"--partitions={PARTITIONS}", "--replicas=3")
+        workload = RigWorkload(BOOTSTRAP, self.copy_seconds * _COPY_BYTES_PER_SECOND, rig.threads)
+        rig.start_delay = self.start_delay
+        self.work(rig, values)
+        result = workload.finish()
+        report(str(result))
+        for pod in rig.running.values():
+            rig.admin("cluster", "doctor", "--machine", pod.machine, "--wait")
+        execute("helm", "uninstall", RELEASE)
+        rig.threads.wait_for("the pods to end after the uninstall", lambda: not rig.running, 180)
+        if crashed := sorted({pod.name for pod in rig.pods.values() if pod.crashes}):
+            raise RigError(f"containers of {', '.join(crashed)} have failed or were killed; {result}")
+        return result
+
+
+TRIALS: Final = {
+    "short": ChartTrial(drain_and_resize, copy_seconds=20, has_local_disks=True, start_delay=0),
+    "drain": ChartTrial(drain_machines, start_delay=40),
+    "local-disks": ChartTrial(drain_machines, has_local_disks=True),
+    "resize": ChartTrial(resize),
+    "upgrade": ChartTrial(upgrade, first_version=_RELEASE_0_3_0),
+}
