@@ -102,10 +102,9 @@ class ReplicaCensus:
         if not needed_hosts:
             return
         self.depending.update(needed_hosts)
-        is_planned_move = in_sync.issuperset(move.original)
-        if not is_planned_move:
-            behind = {self.hosts[broker] for broker in at_best.holders - in_sync if broker in self.hosts}
-            self.awaiting.update(host for host in behind if needed_hosts - {host})
+        # Added replicas do not count, because all survivors of a lost machine get some, and must stay available.
+        behind = {self.hosts[broker] for broker in move.original if broker not in in_sync and broker in self.hosts}
+        self.awaiting.update(host for host in behind if needed_hosts - {host})
 
 
 class StopJudge:

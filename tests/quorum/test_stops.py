@@ -60,6 +60,11 @@ CASES = {
         [1],
         [],
     ),
+    "a lost replica is rebuilt": (
+        judge(census(replace(partition((1, 2, 3, 4), (1, 2)), adding_replicas=(3,), removing_replicas=(4,)))),
+        [1, 2],
+        [],
+    ),
     "diskless": (judge(census(partition(PODS, (1,)), rules=replace(TWO_IN_SYNC, diskless_hosts=PODS))), [], []),
     "all pods are behind": (judge(census(partition(PODS, (1,)), partition(PODS, (2, 3)))), [1, 2, 3], [2, 3]),
     "a voter is down": (judge(census(down=[3])), [1, 2], [3]),
