@@ -93,7 +93,7 @@ CASES = {
         replace(
             facts((), THIN), silent=(3,), machines={1: "a", 2: "b", 3: "c"}, unknown={DoctorCheck.LAG: "no answer"}
         ),
-        {"broker-silent": {"out-of-sync", "place-away", "place-needed", "unchecked"}},
+        {"broker-silent": {"out-of-sync", "place-away", "place-needed", "unchecked", "voters-behind"}},
     ),
     "full disk": (
         replace(
