@@ -31,6 +31,9 @@ log = logging.getLogger(__name__)
 PIECE_BYTES: Final = 64 * 1024
 TURN_BYTES: Final = 1024 * 1024
 """Takes about half a millisecond to encrypt."""
+CLOSING_SECONDS: Final = 2.0
+"""Time for the client to confirm the end of TLS. Java's client overlooks an end that arrives together with an answer.
+Its next request would then wait for the 30 s in which asyncio keeps the socket open."""
 
 
 class TlsChannel(asyncio.BufferedProtocol):
@@ -59,6 +62,7 @@ class TlsChannel(asyncio.BufferedProtocol):
         """The connection has been told that its client does not read."""
         self._next_turn: asyncio.Handle | asyncio.Task[None] | None = None
         self._closing = False
+        self._closing_deadline: asyncio.TimerHandle | None = None
         self._lost = False
         self._reading = True
         self._ended: bool | None = None
@@ -115,6 +119,8 @@ class TlsChannel(asyncio.BufferedProtocol):
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None
         self._lost = True
+        if self._closing_deadline is not None:
+            self._closing_deadline.cancel()
         self._drop_backlog()
         if exc is None and not self._closing and self._ended is None:
             self._ended = self._connection.eof_received()
@@ -176,7 +182,12 @@ class TlsChannel(asyncio.BufferedProtocol):
         self._closing = True
         if self._lost:
             asyncio.get_running_loop().call_soon(self._connection.connection_lost, None)
-        elif not self._backlog and self._transport is not None:
+        else:
+            self._end_if_sent()
+
+    def _end_if_sent(self) -> None:
+        if not self._backlog and self._transport is not None and self._closing_deadline is None:
+            self._closing_deadline = asyncio.get_running_loop().call_later(CLOSING_SECONDS, self.abort)
             self._transport.close()
 
     def abort(self) -> None:
@@ -213,8 +224,8 @@ class TlsChannel(asyncio.BufferedProtocol):
         if self._paused and self._size <= self._high_water // 4:
             self._paused = False
             self._connection.resume_writing()
-        if self._closing and not self._backlog and self._transport is not None:
-            self._transport.close()
+        if self._closing:
+            self._end_if_sent()
 
     async def _load(self) -> None:
         first = self._backlog[0]

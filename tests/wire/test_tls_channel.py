@@ -9,7 +9,8 @@ from typing import Any
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.certificate_principals import PrincipalRefused
 from sprawl.security.listener_tls import ServerContext
-from sprawl.wire.tls_channel import PIECE_BYTES, TURN_BYTES, TlsChannel
+from sprawl.wire.tls_channel import CLOSING_SECONDS, PIECE_BYTES, TURN_BYTES, TlsChannel
+from tools.simulated_runtime import Simulation
 
 
 class TlsTransport(asyncio.Transport):
@@ -108,6 +109,22 @@ async def test_a_large_answer_leaves_in_pieces_over_several_turns_of_the_loop() 
         await asyncio.sleep(0)
     assert b"".join(transport.written) == b"".join(answer) and not served.paused
     assert max(map(len, transport.written)) == PIECE_BYTES
+
+
+def test_the_socket_closes_although_the_client_overlooks_the_end_of_tls() -> None:
+    async def story() -> None:
+        channel, transport = opened(Served())
+        channel.pause_writing()
+        channel.writelines([b"the last answer"])
+        channel.close()
+        await asyncio.sleep(2 * CLOSING_SECONDS)
+        channel.resume_writing()
+        assert transport.written and transport.closed and not transport.aborted
+        await asyncio.sleep(2 * CLOSING_SECONDS)
+        assert transport.aborted
+
+    with Simulation(1, strict=False) as world:
+        world.run(story(), limit=60)
 
 
 class PartOfFile:
