@@ -2,7 +2,7 @@
 """The stop hook of the chart's pods: `python kubernetes_stop.py SECONDS`.
 
 A pod that goes for good, because its stateful set has become smaller, first moves its replicas to the other pods. Any
-other pod waits until it may stop, at most for SECONDS.
+other pod waits until it may stop, at most for SECONDS. No pod waits if all pods stop.
 """
 
 from __future__ import annotations
@@ -40,15 +40,16 @@ def wanted_pods(name: str) -> int:
 
 def prepare(number: int, pods: Callable[[], int], prepare_stop: Callable[..., int], seconds: str) -> int:
     """Returns the last exit code of `prepare_stop`. Reads the size again and again, because it may be raised again."""
-    while 0 < pods() <= number:
+    while 0 < (size := pods()) <= number:
         code = prepare_stop("--leave", f"--data-dir={os.environ.get('KAFKA_LOG_DIRS', DATA)}", "--wait=60")
         if code not in (NOT_YET, NO_ANSWER):
             return code
-    return prepare_stop(f"--wait={seconds}")
+    return prepare_stop(f"--wait={seconds}") if size else 0
 
 
 def run_prepare_stop(*flags: str) -> int:
-    code = subprocess.call(["sprawl", "prepare-stop", *flags])
+    address = os.environ.get("SPRAWL_HTTP_LISTENER", "0.0.0.0:9644").replace("0.0.0.0:", "127.0.0.1:")
+    code = subprocess.call(["sprawl", "prepare-stop", f"--http={address}", *flags])
     time.sleep(5)  # before the next attempt, or until the services have dropped this pod
     return code
 

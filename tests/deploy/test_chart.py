@@ -101,7 +101,7 @@ def test_a_change_of_size_restarts_no_pod(tmp_path: Path, autoscales: bool) -> N
     ("sizes", "codes", "leaves"),
     [
         ([4], [0], [False]),
-        ([0], [0], [False]),
+        ([0], [], []),
         ([3, 3, 3], [7, 5, 0], [True, True, True]),
         ([3, 5], [7, 0], [True, False]),
     ],
