@@ -9,7 +9,7 @@ from sprawl.admin import cli
 from sprawl.operations.declared.files import file_of, read_files
 from sprawl.operations.declared.plan import steps
 from sprawl.operations.declared.state import DeclaredTopic
-from sprawl.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError
 from sprawl.testing import Cluster
 
 SHOP = """
@@ -123,7 +123,10 @@ def test_a_topic_grows_with_a_warning_and_never_shrinks(apply):
     larger = "topics: {growing: {partitions: 3, replicas: 2}}"
     assert "keys get another partition" in apply(larger, "--yes").stdout
     assert plan(apply(larger)) == []
-    assert "copies of the records are deleted" in apply("topics: {growing: {replicas: 1}}").stdout
+    narrower = "topics: {growing: {replicas: 1}}"
+    assert plan(apply(narrower, "--yes")) == [("keep", "growing", "replicas")]
+    assert plan(apply(larger)) == []
+    assert "copies of the records are deleted" in apply(narrower, "--prune").stdout
     assert apply("topics: {growing: {partitions: 1}}", "--yes", "--prune").exit_code == CONFLICT
 
 
@@ -138,6 +141,20 @@ def test_a_refused_step_names_its_line_and_nothing_changes(apply):
     assert result.exit_code != 0
     assert "topics.yaml, line 3" in result.stderr
     assert plan(apply("topics: {fine: }")) == [("create", "fine", None)]
+
+
+def test_export_names_the_topics_whose_settings_it_may_not_read():
+    settings = {"authorizer.class.name": "StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    with Cluster(1, settings, in_memory=True) as cluster:
+        for command in (
+            "topic create open",
+            "topic create closed",
+            "acl create User:ANONYMOUS read --topic closed",
+            "export",
+        ):
+            result = CliRunner().invoke(cli.app, [*command.split(), "-b", cluster.bootstrap_servers])
+    assert (result.exit_code, list(read(result.stdout).topics)) == (PARTIAL, ["open"])
+    assert "closed" in result.stderr
 
 
 def test_strimzi_resources_are_read():
@@ -177,6 +194,8 @@ def test_names_stay_text_and_defaults_can_be_merged():
         ("acls:\n  - {allow: read, topic: a}", "line 2: principal is missing"),
         ("acls:\n  - {principal: 'User:a', allow: eat, topic: a}", "line 2: eat: an operation is one of"),
         ("quotas:\n  - {user: a, producer_byte_rate: 1 MB}", "line 2: '1 MB' is no number"),
+        ("acls:\n  - {principal: \u201cUser:a\u201d, allow: read, topic: a}", "line 2: .* word processor"),
+        ("topics:\n  a.b:\n  a_b:", "line 3: a_b and a.b differ only"),
         ("# nothing", "is empty"),
     ],
 )

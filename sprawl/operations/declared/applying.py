@@ -34,6 +34,7 @@ from sprawl.operations.users import alter_quota
 _KEYS_MOVE: Final = (
     "most keys get another partition: their new records may be read before their old ones, and compaction keeps both"
 )
+_MOVES_SHOWN: Final = "`sprawl-admin partition moves` shows the progress"
 _NEEDS_PRUNE: Final = "not in the files; --prune removes it"
 
 
@@ -140,10 +141,11 @@ class FilePlan:
                 note = _note(await self._readers.before_more_partitions(step.name), _KEYS_MOVE)
                 return [change("alter", "partitions", str(step.present), str(step.wanted), note)]
             case ReplicasStep():
-                note = "`sprawl-admin partition moves` shows the progress"
-                if step.present is not None and step.wanted < step.present:
-                    note = "copies of the records are deleted; without `replicas` in the file, the topic keeps them"
-                return [change("alter", "replicas", str(step.present or "mixed"), str(step.wanted), note)]
+                counts = str(step.present or "mixed"), str(step.wanted)
+                if step.deletes_copies and not self._prune:
+                    return [change("keep", "replicas", *counts, "more than in the files; --prune deletes copies")]
+                note = "copies of the records are deleted" if step.deletes_copies else _MOVES_SHOWN
+                return [change("alter", "replicas", *counts, note)]
             case SettingsStep():
                 return [row async for row in self._setting_changes(step)]
             case AclStep(is_wanted=True):

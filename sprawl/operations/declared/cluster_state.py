@@ -7,12 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from sprawl.contract.diagnosis import some_names
 from sprawl.operations.acls import EVERYTHING, Rule, entries
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import configured_names, own_settings
+from sprawl.operations.configs import configured_names, own_settings, topic_settings
 from sprawl.operations.declared.state import DeclaredKind, DeclaredQuota, DeclaredState, DeclaredTopic, DeclaringFiles
 from sprawl.operations.errors import DENIED, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import layout
+from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import Partition
 from sprawl.operations.users import described_quotas, quota_name
 from sprawl_protocol.errors import ErrorCode
@@ -37,8 +39,12 @@ async def state_for(cluster: ClusterQueries, files: DeclaringFiles) -> DeclaredS
 
 
 async def whole_state(cluster: ClusterQueries) -> DeclaredState:
-    """Reads all topics that the user sees. `left_out` names the other kinds that the user may not read."""
-    state = DeclaredState(await _topics(cluster, lambda name: True))
+    """Reads all topics that the user sees. `left_out` names the parts that the user may not read."""
+    visible = {topic.name for topic in await list_topics(cluster, internal=False)}
+    readable = await topic_settings(cluster, visible, ["cleanup.policy"])
+    state = DeclaredState(await _topics(cluster, lambda name: name in readable))
+    if closed := sorted(visible - readable.keys()):
+        state.left_out.append(f"topics whose settings cannot be read without DESCRIBE_CONFIGS: {some_names(closed)}")
     with _optional(state, "settings of groups"):
         groups = await own_settings(cluster, "group", await configured_names(cluster, "group"))
         state.groups = {name: settings for name, settings in groups.items() if settings}
@@ -71,6 +77,7 @@ async def _topics(cluster: ClusterQueries, is_wanted: Callable[[str], bool]) -> 
             partitions=len(replicas[name]),
             replicas=replicas[name][0] if len(set(replicas[name])) == 1 else None,
             settings={key: text for key, text in settings.items() if not key.startswith(_OF_LINKS)},
+            most_replicas=max(replicas[name]),
         )
         for name, settings in (await own_settings(cluster, "topic", replicas)).items()
     }

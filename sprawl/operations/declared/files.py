@@ -48,7 +48,17 @@ def read_files(contents: Mapping[str, bytes]) -> DeclaringFiles:
             raise ClusterRefusedError(f"{name} is empty", USAGE)
         for root in roots:
             (add_resource if "kind" in root.fields() else _add_document)(files, root)
+    _refuse_collisions(files)
     return files
+
+
+def _refuse_collisions(files: DeclaringFiles) -> None:
+    """A cluster checks each new topic alone, so it would refuse the second one only in the middle of the plan."""
+    first_names: dict[str, str] = {}
+    for name in files.topics:
+        if (other := first_names.setdefault(name.replace(".", "_"), name)) != name:
+            place = files.places[DeclaredKind.TOPIC, name]
+            raise ClusterRefusedError(f"{place}: {name} and {other} differ only in '.' and '_': rename one", USAGE)
 
 
 def _add_document(files: DeclaringFiles, root: YamlValue) -> None:

@@ -45,6 +45,7 @@ class PartitionsStep(PlanStep):
 class ReplicasStep(PlanStep):
     present: int | None
     wanted: int
+    deletes_copies: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,6 +67,8 @@ def only_removes(step: PlanStep) -> bool:
     match step:
         case SettingsStep():
             return not step.changed
+        case ReplicasStep():
+            return step.deletes_copies
         case AclStep():
             return not step.is_wanted
     return isinstance(step, DeleteTopicStep)
@@ -103,7 +106,9 @@ def _topic_steps(name: str, wanted: DeclaredTopic, present: DeclaredTopic | None
     if wanted.partitions is not None and wanted.partitions != present.partitions:
         yield PartitionsStep(DeclaredKind.TOPIC, name, present.partitions, wanted.partitions)
     if wanted.replicas is not None and wanted.replicas != present.replicas:
-        yield ReplicasStep(DeclaredKind.TOPIC, name, present.replicas, wanted.replicas)
+        yield ReplicasStep(
+            DeclaredKind.TOPIC, name, present.replicas, wanted.replicas, wanted.replicas < present.most_replicas
+        )
     yield from _settings_steps(
         DeclaredKind.TOPIC, name, {**_implied(present.settings), **wanted.settings}, present.settings
     )

@@ -26,6 +26,8 @@ class DeclaredTopic:
     replicas: int | None
     """None if no single number holds: a file leaves it open, or the topic's partitions differ."""
     settings: Settings
+    most_replicas: int = 0
+    """Replicas of the widest partition, for a topic of a cluster."""
 
 
 @dataclass(frozen=True, slots=True)

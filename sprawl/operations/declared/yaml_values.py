@@ -20,6 +20,7 @@ T = TypeVar("T")
 _NOTHING: Final = yaml.ScalarNode("tag:yaml.org,2002:null", "")
 _ADVICE: Final = {"\t": "indent with spaces", "\xa0": "replace the no-break space", " *": 'put quotes around "*"'}
 """Usual causes of invalid YAML, by a sign near the error."""
+_CURLY_QUOTES: Final = tuple("\u201c\u201d\u201e\u2018\u2019\u201a\xab\xbb")
 _SPELLED_NUMBER: Final = re.compile(r"-?\d+(_\d+)+|-?\d+(\.\d+)?e\+[01]?\d")
 """People write 86_400_000, and Helm writes 8.64e+07."""
 
@@ -80,7 +81,10 @@ class YamlValue:
     def text(self) -> str:
         if self.is_null or not isinstance(self.node, yaml.ScalarNode):
             raise self.error("a single value is expected here")
-        return str(self.node.value)
+        text = str(self.node.value)
+        if not self.node.style and text.startswith(_CURLY_QUOTES):
+            raise self.error(f'{text} has the quotes of a word processor: write " instead')
+        return text
 
     def choice(self, choices: Mapping[str, T]) -> T:
         if self.text() not in choices:
