@@ -47,8 +47,8 @@ def quorum_at_risk(watch: WatchedNode) -> Conditions:
     sprawl-admin quorum describe
     ```
 
-    Start the voter that is not `current`. After a minute, another node becomes a voter in its place, if there is
-    one.
+    Start the voter that `broker list` shows as fenced, or that lags. After a minute, another node becomes a voter
+    in its place, if there is one.
     """
     margin, voters = watch.cluster.margin(), len(watch.services.quorum.voters)
     if margin is not None and margin <= 0 and voters > 1:

@@ -101,6 +101,11 @@ def test_wording_names_the_broker_that_a_passed_check_has_not_seen() -> None:
     assert findings["alerts"].cause.endswith("not checked: broker 4")
 
 
+def test_wording_offers_to_unregister_only_a_broker_without_replicas() -> None:
+    findings = diagnose(replace(WELL, active=(1, 2), fenced=(3, 4)))
+    assert [finding.subject for finding in findings if "unregister" in finding.cause] == ["4"]
+
+
 LATE = VoterLag(2, 60_000)
 
 

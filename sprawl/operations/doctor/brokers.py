@@ -41,9 +41,16 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
             yield BROKER_SILENT.about(subjects, cause, f"{step}. If its process hangs, end it and start it again")
         else:
             cause = "registered, but not active: it has stopped, or cannot reach the controller"
+            cause += f". {_if_gone(facts, broker)}"
             command = facts.starts.get(broker) or None
             step = f"{start}, read its log{'. On its machine, run' if command else ''}"
             yield BROKER_DOWN.about(subjects, cause, step, command)
+
+
+def _if_gone(facts: Facts, broker: int) -> str:
+    if any(broker in place.replicas for place in facts.placed):
+        return "If it stays away, spare nodes get its replicas after sprawl.rebuild.grace.ms"
+    return f"It has no replicas: if it is gone for good, `sprawl-admin broker unregister {broker}` removes it"
 
 
 def _waiting(facts: Facts, broker: int) -> str:
