@@ -3,6 +3,7 @@
 {{- $name := printf "%s-apply" (include "sprawl.name" .) }}
 {{- $nodes := (include "sprawl.overlaidPod" . | fromYaml).spec }}
 {{- $node := first $nodes.containers }}
+{{- $listener := include "sprawl.listeners" . | fromYamlArray | first }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -34,11 +35,18 @@ spec:
       {{- pick $nodes "securityContext" "nodeSelector" "tolerations" "imagePullSecrets" | toYaml | nindent 6 }}
       containers:
         - name: apply
-          {{- pick $node "image" "imagePullPolicy" "securityContext" "env" "envFrom" | toYaml | nindent 10 }}
+          {{- pick $node "image" "imagePullPolicy" "securityContext" | toYaml | nindent 10 }}
+          env:
+            {{- range $node.env }}
+            {{- if regexMatch "^(XDG_CONFIG_HOME|KAFKA_(SUPER_USERS|SASL_ENABLED_MECHANISMS|SSL_CLIENT_AUTH))$" .name }}
+            - {{ toJson . }}
+            {{- end }}
+            {{- end }}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "{{ $listener.kafkaName }}://{{ $listener.address }}"}
           command: [python, /opt/sprawl/kubernetes_pod.py, apply]
           args:
             - /etc/sprawl/apply/file.yaml
-            - --bootstrap-server={{ (include "sprawl.listeners" . | fromYamlArray | first).address }}
+            - --bootstrap-server={{ $listener.address }}
             {{- if $apply.prune }}
             - --prune
             {{- end }}
