@@ -9,6 +9,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.quorum.brokers import RAMP
 from tools.kubernetes.control_plane import Manifest
 from tools.kubernetes.host import RigError, execute, report
 from tools.kubernetes.rig import BOOTSTRAP, CHECKOUT, LONGEST_STEP_SECONDS, RELEASE, KubernetesRig
@@ -29,15 +30,19 @@ def resize(rig: KubernetesRig, values: Manifest) -> None:
     brokers = {broker["id"] for broker in rig.admin("broker", "list")}
     rig.deploy({**values, "replicas": 5})
 
-    def have_moved() -> bool:
-        """Returns True once the new pods hold as much as a whole copy of the topic."""
-        partitions = rig.admin("partition", "list", TOPIC)
-        return sum(broker not in brokers for partition in partitions for broker in partition["in_sync"]) >= PARTITIONS
+    added = {broker["id"] for broker in rig.admin("broker", "list")} - brokers
+
+    def have_their_share() -> bool:
+        return all(RAMP not in rig.admin("broker", "describe", str(broker))["settings"] for broker in added)
 
     def are_unregistered() -> bool:
         return {broker["id"] for broker in rig.admin("broker", "list")} == brokers
 
-    rig.threads.wait_for("replicas on the new pods", have_moved, LONGEST_STEP_SECONDS, pause=20)
+    rig.threads.wait_for("replicas on the new pods", have_their_share, LONGEST_STEP_SECONDS, pause=20)
+    moved = sum(len(added.intersection(partition["in_sync"])) for partition in rig.admin("partition", "list", TOPIC))
+    if not moved:
+        raise RigError(f"the new pods got no replicas of {TOPIC}")
+    report(f"the new pods have {moved} replicas of {TOPIC}")
     rig.deploy(values)
     rig.threads.wait_for("the removed brokers to be unregistered", are_unregistered, 120)
     if rig.running != pods:
