@@ -58,6 +58,10 @@ SPRAWL_INSECURE: "false"
 {{- if .Values.users.existingSecret }}
 KAFKA_SASL_ENABLED_MECHANISMS: SCRAM-SHA-512
 SPRAWL_INITIAL_USERS_FILE: /etc/sprawl/users/users
+{{- if not .Values.tls.existingSecret }}
+{{- /* Without TLS, sprawl-admin sends a password only to its own machine. */}}
+SPRAWL_HTTP: 127.0.0.1:9644
+{{- end }}
 {{- end }}
 {{- if include "sprawl.authorizes" . }}
 KAFKA_AUTHORIZER_CLASS_NAME: StandardAuthorizer

@@ -4,6 +4,9 @@
 {{- $nodes := (include "sprawl.overlaidPod" . | fromYaml).spec }}
 {{- $node := first $nodes.containers }}
 {{- $listener := include "sprawl.listeners" . | fromYamlArray | first }}
+{{- with kindIs "map" $apply.file | ternary (toJson $apply.file) "" | regexFind `"[^"]+":-?([0-9]{16,}|[0-9.]+e\+[0-9]+)` }}
+{{- fail (printf "apply.file has %s, and Helm rounds numbers of this size: put the number in quotes" .) }}
+{{- end }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

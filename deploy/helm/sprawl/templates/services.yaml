@@ -36,6 +36,9 @@ spec:
 {{- range $listeners }}
 {{- if .host }}
 {{- $type := .type | default "LoadBalancer" }}
+{{- if and (eq $type "NodePort") (not .nodePort) (or (lt (int .port) 30000) (gt (int .port) 32767)) }}
+{{- fail (printf "listener %s: node ports go from 30000 to 32767. Choose such a port; for another range, also set nodePort" .name) }}
+{{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -55,6 +58,6 @@ spec:
   selector:
     {{- include "sprawl.selector" $ | nindent 4 }}
   ports:
-    - {name: {{ quote .name }}, port: {{ .port }}, targetPort: {{ quote .name }}{{ if eq $type "NodePort" }}, nodePort: {{ .port }}{{ end }}}
+    - {name: {{ quote .name }}, port: {{ .port }}, targetPort: {{ quote .name }}{{ if or .nodePort (eq $type "NodePort") }}, nodePort: {{ .nodePort | default .port }}{{ end }}}
 {{- end }}
 {{- end }}
