@@ -108,7 +108,9 @@ def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
 
 
 @pytest.mark.parametrize(("nodes", "voters", "staying"), [(6, 3, [4, 5, 6]), (7, 5, [5, 6, 7])])
-def test_voters_that_leave_together_are_unregistered_and_can_return(nodes: int, voters: int, staying: list[int]) -> None:
+def test_voters_that_leave_together_are_unregistered_and_can_return(
+    nodes: int, voters: int, staying: list[int]
+) -> None:
     async def leave(member: SimulatedMember) -> None:
         ask_to_leave(member)
         await until(member, StopsFeature.may_leave)

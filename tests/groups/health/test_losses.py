@@ -56,6 +56,7 @@ class StoppedGroup:
 
     async def keep(self) -> None:
         assert (await self.api.ask("POST", "/v1/groups/billing/cures", {"kind": "keep", "topic": "orders"}))[0] == 200
+        await self.services.records.partitions.settled(self.services.image().offset)
 
     async def tombstones(self) -> int:
         records = await Reader(self.session, {("orders", 0): 2}, committed=True).take(100)
