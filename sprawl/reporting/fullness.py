@@ -29,7 +29,7 @@ _FULL_BATCH_BYTES: Final = 12_000
 """Mean size of batches that Java's `batch.size` limits."""
 _MOST_GATHERING: Final = 20.0
 """Producers gather for some milliseconds already, however many requests they send."""
-_LEAST_TELLING: Final = 0.05
+_LEAST_TELLING: Final = 0.3
 """The time of an emptier node goes into its own work, more than into its traffic."""
 _MOST: Final = 2.0
 """The latency of a node that falls behind grows without end, and does not tell by how much."""
