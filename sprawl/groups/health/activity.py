@@ -17,7 +17,7 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat
-from sprawl.groups.subscription import assigned_partitions
+from sprawl.groups.subscription import assigned_partitions, topics_of
 from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.reporting.client_journal import ClientJournal
 
@@ -102,6 +102,7 @@ def member_facts(group: AnyGroup, image: MetadataImage, now_ms: float, *, with_p
                 member.rebalance_timeout_ms / 1000,
                 is_silent(member.member_id, member.session_timeout_ms),
                 assigned_partitions(member.assignment) if with_partitions else {},
+                topics_of(member.strategies[0].metadata) if with_partitions and member.strategies else None,
             )
             for member in group.members
         ]

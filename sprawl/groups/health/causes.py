@@ -5,8 +5,9 @@
     slow poll           members leave after `max.poll.interval.ms`, and return
     session expired     the coordinator removes members whose processes live on
     crash loop          members come and go, and the offsets stay
-    retrying            a consumer goes back to one offset again and again
-    stalled partition   one partition stands still, while its member or the others keep up elsewhere
+    retrying            a consumer goes back to one offset again and again, or its commits do
+    stalled partition   one partition stands still, while its member or the others keep up elsewhere;
+                        or the members have given it to no subscriber of its topic
     stopped, paused     nothing moves: without members, with members
     growing lag         a hot key, a hot partition, a slow member, too few consumers, or slow ones
 
@@ -243,16 +244,19 @@ class TopicCase:
         faults = [*filter(None, (self._slow_poll(), self._lost_sessions())), *self._refusals]
         held = [part for part in self.behind if self._waits_for_transaction(part)]
         retried = [part for part in self.behind if self._repeated_offset(part) is not None]
-        stuck = {part.lag.partition for part in (*held, *retried)}
+        misassigned = self._without_subscriber()
+        stuck = {part.lag.partition for part in (*held, *retried, *misassigned)}
         rest = [part for part in self.behind if part.lag.partition not in stuck]
-        if not faults and (crash_loop := self._crash_loop(rest)):
-            faults.append(crash_loop)
+        if not faults and (loop := self._crash_loop(rest) or self._rewinding(rest)):
+            faults.append(loop)
         stalled = [] if faults or slowdowns else self._stalled(rest)
         causes = [*faults, *slowdowns]
         if held:
             causes.append(self._behind_transaction(held[0]))
         if retried and not faults:
             causes.append(self._retrying(retried))
+        if misassigned:
+            causes.append(self._misassigned(misassigned))
         if stalled:
             causes.append(self._stalled_at(stalled))
         stuck.update(part.lag.partition for part in stalled)
@@ -295,7 +299,7 @@ class TopicCase:
             return None
         suspects = self._suspects(VerdictKind.PAUSED, self.behind)
         cause = f"has members, but makes no progress in {self.topic}. A guess: they are paused, wait for another "
-        cause += f"system, or hang at a record among {self._ranges(suspects)}"
+        cause += f"system, no longer commit, or hang at a record among {self._ranges(suspects)}"
         step = f"read the consumers' logs, or raise {MAX_DELAY} of the group if the pause is intended"
         return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
 
@@ -350,6 +354,19 @@ class TopicCase:
     def _retrying(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
         places = some_names([f"offset {self._repeated_offset(part)} of {self._name(part)}" for part in parts])
         return self._guess_at_records(VerdictKind.RETRYING, f"fetches {places} again and again", parts)
+
+    def _rewinding(self, parts: Sequence[PartitionProgress]) -> VerdictCause | None:
+        for part in parts:
+            rewinds = part.rewinds
+            if rewinds is None or rewinds.count < REPEATED or self.now - rewinds.at > RESTART_SECONDS:
+                continue
+            if self._is_catching_up() and part.lag.next_offset > rewinds.reached:
+                continue
+            cause = f"repeats records: its commit in {self._name(part)} has gone back {rewinds.count} times, "
+            cause += f"to before offset {rewinds.reached}"
+            step = "look for a seek() after each restart, or for another application that commits with this group.id"
+            return VerdictCause(VerdictKind.RETRYING, cause, step)
+        return None
 
     def _waits_for_transaction(self, part: PartitionProgress) -> bool:
         unread, offset = part.lag.unread, part.lag.next_offset
@@ -449,6 +466,24 @@ class TopicCase:
             and getattr(owners.get(part.lag.partition), "id", None) not in busy
         ]
 
+    def _without_subscriber(self) -> list[PartitionProgress]:
+        """Returns the partitions that no subscriber has. Some clients assign as if all members had the same topics."""
+        others = {
+            member.id
+            for member in self.members
+            if member.subscribed is not None and self.topic not in member.subscribed
+        }
+        if not others or self.now - self._stays.changed_at < _FAR_SECONDS:
+            return []
+        served = {index for index, owner in self._owners().items() if owner.id not in others}
+        return [part for part in self.behind if part.lag.partition not in served and part.is_still(self.now)]
+
+    def _misassigned(self, parts: Sequence[PartitionProgress]) -> VerdictCause:
+        cause = f"has given {some_names([self._name(part) for part in parts])} to no member that subscribes to "
+        cause += f"{self.topic}: its members subscribe to different topics"
+        step = "give each application its own group.id, or all members the same topics"
+        return VerdictCause(VerdictKind.STALLED_PARTITION, cause, step, self.command("describe", "--members"))
+
     def _is_starting(self, part: PartitionProgress) -> bool:
         """Returns True if a member may have got the partition lately, and prepares to read it."""
         allowed = _RESTORE_SECONDS if self.facts.is_streams else _START_SECONDS
@@ -463,7 +498,9 @@ class TopicCase:
             f"offset {lag.next_offset} has waited for {duration_text(lag.seconds or 0.0)}"
         )
         if not self.members:
-            return VerdictCause(kind, cause, "restart the consumer that has assigned this partition to itself")
+            step = "restart the consumer of this partition. If it has none, add it to assign(), "
+            step += "which does not follow new partitions"
+            return VerdictCause(kind, cause, step)
         if owner is None:
             rebalance = None if self.facts.is_share else self._offer_rejoin(lag.partition)
             return VerdictCause(kind, f"{cause}, and no member has it", "assign the partitions anew", rebalance)

@@ -61,6 +61,8 @@ class MemberFacts:
     """True if the member sends no heartbeats, as a static member while it restarts."""
     assigned: Mapping[str, Sequence[int]] = field(default_factory=dict)
     """Known only while the group is behind."""
+    subscribed: frozenset[str] | None = None
+    """Known with `assigned`, and only in classic groups, whose clients compute the assignment."""
 
     def __str__(self) -> str:
         return f"member {self.id} (client {self.client} on {self.host.lstrip('/')})"

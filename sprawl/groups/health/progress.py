@@ -13,7 +13,7 @@ from math import inf
 from typing import Final
 
 from sprawl.contract.verdicts import VerdictKind
-from sprawl.groups.health.facts import PartitionLag
+from sprawl.groups.health.facts import BEHIND_SECONDS, PartitionLag
 
 STILL_SECONDS: Final = 120.0
 """Time without progress after which a partition stands still, unless its consumer commits more rarely."""
@@ -21,6 +21,17 @@ _MARK_SECONDS: Final = 55.0
 _MARKS: Final = 3
 _KEEPS_UP: Final = 0.95
 """Part of the arriving records that a group must read, so that its lag does not count as growing."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommitRewinds:
+    """Commits that have gone back into the same records, while the group was behind."""
+
+    reached: int
+    """The commit before the first rewind."""
+    count: int
+    at: float
+    """Time of the latest rewind."""
 
 
 class PartitionProgress:
@@ -43,6 +54,7 @@ class PartitionProgress:
         """`done` at the look before the latest one."""
         self.reported_until = 0
         """Offset behind the skipped records that were reported."""
+        self.rewinds: CommitRewinds | None = None
         self._failure: tuple[VerdictKind, int] | None = None
         self._end_at_failure = 0
         self._note_records(now)
@@ -51,6 +63,7 @@ class PartitionProgress:
         """Returns True if the group has moved."""
         before = self.done
         waited = min(now - self.moved_at, self.lag.seconds or 0.0)
+        self._note_rewind(lag, now)
         self.lag = lag
         self.done_before = (self.done or 0) if before is None else before
         has_moved = self.done != before
@@ -61,6 +74,18 @@ class PartitionProgress:
             self.first_record = None
         self._note_records(now)
         return has_moved
+
+    def _note_rewind(self, lag: PartitionLag, now: float) -> None:
+        before, rewinds = self.lag, self.rewinds
+        if lag.is_fetched or before.is_fetched or lag.committed is None or before.committed is None:
+            return
+        if lag.committed >= before.committed:
+            if (lag.seconds or 0.0) < BEHIND_SECONDS:
+                self.rewinds = None
+        elif rewinds is not None and lag.committed < rewinds.reached:
+            self.rewinds = CommitRewinds(rewinds.reached, rewinds.count + 1, now)
+        else:
+            self.rewinds = CommitRewinds(before.committed, 1, now)
 
     def _note_records(self, now: float) -> None:
         lag = self.lag

@@ -100,6 +100,45 @@ def test_a_member_that_no_longer_reads_one_partition_is_named(members: int, move
     assert verdict.command == "sprawl-admin group cure billing rejoin --topic orders --partition 4"
 
 
+@pytest.mark.parametrize("given", [[1], []], ids=["to the other service", "to no member"])
+def test_a_partition_without_a_subscriber_gets_no_cure(given) -> None:
+    app = running(2, 2, members=2)
+    other = app.members[1]
+    other.facts = replace(other.facts, subscribed=frozenset({"mails"}))
+    other.speed, other.partitions = 0, given
+    app.run(20 * MINUTE)
+    verdict = only_cause(app, VerdictKind.STALLED_PARTITION)
+    assert names(verdict, "orders-1")
+    assert (verdict.cures, verdict.command) == ((), "sprawl-admin group describe billing --members")
+
+
+def test_a_member_with_other_topics_does_not_explain_the_stall_of_a_subscriber() -> None:
+    app = running(2, 2, members=3)
+    for member, topic in zip(app.members, ("orders", "orders", "mails"), strict=True):
+        member.facts = replace(member.facts, subscribed=frozenset({topic}))
+    app.logs[1].readable = 20
+    app.run(5 * MINUTE)
+    assert [cure.partition for cure in only_cause(app, VerdictKind.STALLED_PARTITION).cures] == [1]
+
+
+def test_commits_that_go_back_into_the_same_records_are_named_until_the_group_catches_up() -> None:
+    app = running(2, speed=3)
+    for _ in range(20):
+        app.logs[0].position = 0
+        app.run(MINUTE)
+    assert names(only_cause(app, VerdictKind.RETRYING), "orders-0")
+    assert app.run(3 * MINUTE).kind is VerdictKind.CATCHING_UP
+
+
+@pytest.mark.parametrize(("speed", "back"), [(100, 10_000), (1.5, 20)], ids=["a cache reloads", "commits out of order"])
+def test_rewinds_of_a_group_that_gets_on_are_no_cause(speed, back) -> None:
+    app = running(2, speed=speed)
+    for _ in range(20):
+        app.logs[0].position = max(app.logs[0].position - back, 0)
+        app.run(MINUTE)
+    assert VerdictKind.RETRYING not in {verdict.kind for _, verdict in app.troubles}
+
+
 @pytest.mark.parametrize(("limit", "reason"), [(10, ""), (60, ""), (290, "consumer poll timeout has expired.")])
 def test_members_that_exceed_their_poll_interval_are_no_crash_loop(limit: int, reason: str) -> None:
     app = Application(3)
