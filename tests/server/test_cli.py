@@ -27,7 +27,8 @@ from tools.certificates import Authority
 
 
 @pytest.fixture(autouse=True)
-def no_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+def empty_environment(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.chdir(tmp_path)  # `make start` leaves a data directory in the checkout
     for name in os.environ:
         if name.startswith(("KAFKA_", "SPRAWL_")):
             monkeypatch.delenv(name)
