@@ -14,11 +14,11 @@ import numpy as np
 import pytest
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.controller.brokers import RAMP
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.forecast.grid import Array
 from sprawl.intelligence.forecast.online import Online
-from sprawl.quorum.brokers import RAMP
-from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.server.data_directory import prepare
 from sprawl_protocol.messages import (
     CreatableReplicaAssignment,

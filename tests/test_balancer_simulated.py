@@ -13,7 +13,7 @@ from msgspec import to_builtins
 from sprawl.calls.node_calls import CallUser
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.access import ANONYMOUS
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (

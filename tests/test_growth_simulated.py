@@ -9,7 +9,7 @@ from contextlib import suppress
 
 import pytest
 
-from sprawl.quorum.wanted_replicas import all_wanted, fewest_replicas
+from sprawl.controller.wanted_replicas import all_wanted, fewest_replicas
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
 from tests.test_lost_majority_simulated import is_ready, quorum_of, until

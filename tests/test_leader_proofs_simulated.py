@@ -6,9 +6,9 @@ import asyncio
 
 import pytest
 
+from sprawl.controller.elections import Election, ElectionType, Reassignment
 from sprawl.handlers.served_by import Coordinated
 from sprawl.node.services import APIS
-from sprawl.quorum.elections import Election, ElectionType, Reassignment
 from sprawl.wire.client import ClientError
 from sprawl_protocol import messages as m
 from sprawl_protocol.api import ApiKey

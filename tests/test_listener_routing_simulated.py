@@ -7,7 +7,7 @@ import pytest
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.definitions import ConfigError
-from sprawl.quorum.addresses import host_label, peer_address
+from sprawl.metadata.addresses import host_label, peer_address
 from sprawl.wire.client import KafkaClient
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

@@ -12,7 +12,7 @@ from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.report import parse
-from sprawl.quorum.image import LOAD_TOPIC
+from sprawl.metadata.image import LOAD_TOPIC
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import headers

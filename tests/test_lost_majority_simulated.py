@@ -11,11 +11,11 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
+from sprawl.controller.survivors import PartitionFate, given_up_directories
+from sprawl.controller.wanted_replicas import all_wanted
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.survivors import PartitionFate, given_up_directories
-from sprawl.quorum.wanted_replicas import all_wanted
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole

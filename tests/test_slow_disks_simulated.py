@@ -8,11 +8,11 @@ from statistics import median
 
 import pytest
 
+from sprawl.controller.elections import Election, ElectionType, Reassignment
+from sprawl.controller.slow_disks import stepped_aside
 from sprawl.gossip.sync_times import FIRST_PROBATION
+from sprawl.metadata.image import ConfigKind, PartitionImage
 from sprawl.node.services import Services
-from sprawl.quorum.elections import Election, ElectionType, Reassignment
-from sprawl.quorum.image import ConfigKind, PartitionImage
-from sprawl.quorum.slow_disks import stepped_aside
 from sprawl_protocol.errors import ErrorCode
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole

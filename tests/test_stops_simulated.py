@@ -8,10 +8,10 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from sprawl.contract.nodes import LEAVE_FILE, StopAnswer, StopVerdict
+from sprawl.controller.brokers import weight_of
+from sprawl.controller.departures import departing
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.stops_feature import StopsFeature
-from sprawl.quorum.brokers import weight_of
-from sprawl.quorum.departures import departing
-from sprawl.quorum.image import MetadataImage
 from sprawl_protocol.messages import UnregisterBrokerRequest, UnregisterBrokerResponse
 from tests.test_reassignment_simulated import Deed, Operator, under_load
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
@@ -80,7 +80,7 @@ def test_a_node_with_an_empty_disk_is_available_once_the_next_may_stop() -> None
 
 
 def test_a_probe_that_ignores_the_backlog_is_caught() -> None:
-    where = "sprawl.quorum.stops:StopJudge.availability_obstacle"
+    where = "sprawl.controller.stops:StopJudge.availability_obstacle"
     with (
         planted(Mutant("always available", where, "self._backlog(hosts[broker])", "''")),
         pytest.raises(AssertionError, match="available too early"),

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from sprawl.coordinators.led_partitions import partition_of
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, Hangup, RequestContext
 from sprawl_protocol.errors import ErrorCode

@@ -10,7 +10,7 @@ from sprawl.calls.node_calls import CallUser
 from sprawl.contract.calls import NodeCall
 from sprawl.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
 from sprawl.links.changes import linked_topic
-from sprawl.quorum.mirrors import MirrorState
+from sprawl.metadata.mirrors import MirrorState
 from sprawl.security.access import ANONYMOUS
 from sprawl_protocol.messages import DeleteTopicsRequest
 from tests.links.test_operators_simulated import NOW, Pair, tell

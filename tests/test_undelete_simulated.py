@@ -10,11 +10,12 @@ import pytest
 from sprawl.calls.node_calls import CallUser
 from sprawl.contract.calls import NodeCall
 from sprawl.contract.deleted_topics import LIST_DELETED, PURGE_TOPIC, UNDELETE_TOPIC, UndeleteQuery
+from sprawl.controller import brokers
+from sprawl.controller.elections import leadership_rules
 from sprawl.diskless import partitions as diskless_partitions
-from sprawl.quorum import brokers
-from sprawl.quorum.deleted_topics import deleted_topics
-from sprawl.quorum.delta import apply
-from sprawl.quorum.features import SUPPORTED
+from sprawl.metadata.deleted_topics import deleted_topics
+from sprawl.metadata.delta import apply
+from sprawl.metadata.features import SUPPORTED
 from sprawl.security.access import ANONYMOUS
 from sprawl_protocol.errors import ApiError
 from tests.tiers.world import TieredWorld, tell
@@ -154,7 +155,7 @@ def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
         older = brokers.BrokerRegistration(2, image.cluster_id, present.incarnation, present.listeners, ())
         for features, obstacle in ((present.features, ""), (SUPPORTED, "broker 2 has run an older version")):
             records = brokers.register(
-                image, replace(older, features=features), services.settings.leadership_rules(image)
+                image, replace(older, features=features), leadership_rules(services.settings, image)
             )
             (deleted,) = deleted_topics(apply(image, records, offset=image.offset + len(records)))
             assert deleted.obstacle.partition(" since")[0] == obstacle

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from sprawl.contract.deleted_topics import PURGE_TOPIC, UNDELETE_TOPIC
-from sprawl.quorum.deleted_topics import deleted_topics
+from sprawl.metadata.deleted_topics import deleted_topics
 from tests.test_undelete_simulated import DISKLESS, KEEPING, PLAIN, order
 from tests.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC

@@ -19,6 +19,8 @@ from uuid import UUID
 
 import numpy as np
 
+from sprawl.controller.elections import Election, ElectionType, Reassignment, elect, reassign
+from sprawl.controller.leadership import LeadershipRules
 from sprawl.intelligence.balancer.balancer import Balancer
 from sprawl.intelligence.balancer.cluster import FOLLOWER
 from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveJournal
@@ -27,10 +29,8 @@ from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import NodeFacts, survey
 from sprawl.intelligence.forecast.grid import Array, Grid
 from sprawl.intelligence.forecast.online import Online
-from sprawl.quorum.delta import apply
-from sprawl.quorum.elections import Election, ElectionType, Reassignment, elect, reassign
-from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
-from sprawl.quorum.leadership import LeadershipRules
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from tools.chart import Point, line_chart
 
 NODES: Final = 3

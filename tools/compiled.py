@@ -56,7 +56,7 @@ MODULES: Final = """
     sprawl.pending.produce_answer
     sprawl.pending.read_scheduler
     sprawl.pending.request_timeouts
-    sprawl.quorum.idle_fetch
+    sprawl.raft.idle_fetch
     sprawl.reporting.producer_traffic
     sprawl.runtime.build
     sprawl.storage.epochs

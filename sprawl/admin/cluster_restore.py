@@ -22,13 +22,13 @@ from sprawl.contract.restore import DrawnBack, RestoredPartitionRow, RestoredSta
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
 from sprawl.groups.requests import StoredGroup
+from sprawl.metadata import records as metadata_records
+from sprawl.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem, above_lost_schemas
+from sprawl.metadata.features import INITIAL
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.quorum import records as metadata_records
-from sprawl.quorum.cluster_state import CLUSTER_STATE, AfterRestore, StateItem, above_lost_schemas
-from sprawl.quorum.features import INITIAL
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.runtime import Runtime

@@ -27,8 +27,8 @@ from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.storage.damage_notes import RECORDS_LOST
 from sprawl.storage.generation import GENERATION_BYTES, GENERATION_PREFIX
 from sprawl.storage.segment import file_name

@@ -8,13 +8,13 @@ from uuid import UUID
 from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
 from sprawl.client.topic_client import Leader, error_code
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.objects.errors import StoreError
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.urls import BadUrl
 from sprawl.operations.errors import USAGE, ClusterRefusedError
 from sprawl.operations.offsets import leaders_of
 from sprawl.operations.topic_registry import TopicRegistry
-from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.registry import SchemaRegistry

@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.handlers.share_fetch import ShareFetchHandlers, acknowledged_as, acknowledged_in, by_topic
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.share.share_sessions import CLOSING, OPENING, ShareSession
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext

@@ -34,6 +34,7 @@ from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY
+from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
 from sprawl.operations.backup import NO_BACKUP, backup_row
@@ -42,7 +43,6 @@ from sprawl.operations.loads import load_row
 from sprawl.operations.offsets import Partition, known_offsets
 from sprawl.operations.port_probe import is_port_closed
 from sprawl.operations.retries import patiently, refusal_of
-from sprawl.quorum.cluster_state import STATE_TOPICS
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation

@@ -12,11 +12,11 @@ from sprawl.contract.brokers import (
     UnregisterOptions,
     WantedLevels,
 )
+from sprawl.metadata.machines import machine_of
 from sprawl.operations.brokers import unregister
 from sprawl.operations.features import list_features, set_levels
 from sprawl.operations.listings import broker_state, registered_brokers
 from sprawl.operations.machines import machine_names
-from sprawl.quorum.machines import machine_of
 
 
 class ClusterRoutes(HttpRoutes):

@@ -12,7 +12,7 @@ from sprawl.api.problems import Problem
 from sprawl.config.delays import DELIVER_TO, target_of
 from sprawl.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.contract.fields import Spec
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 
 _SECONDS: Final = 9.0
 """Three such waits fit into the time that commands give a request."""

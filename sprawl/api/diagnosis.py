@@ -18,6 +18,8 @@ from sprawl.contract.diagnosis import Finding, Incident
 from sprawl.contract.events import ClusterEvent
 from sprawl.contract.fields import Spec
 from sprawl.contract.traffic_drops import TrafficDrop
+from sprawl.controller.wanted_replicas import former_replicas_of
+from sprawl.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
 from sprawl.operations.alerts import alert_history, merged, silence_alert
 from sprawl.operations.doctor.checks import NOT_QUICK, diagnose
 from sprawl.operations.doctor.examination import BEARING, facts_of
@@ -26,8 +28,6 @@ from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import EventRecord, read_events
 from sprawl.operations.layout import Placed
-from sprawl.quorum.image import EVENTS_TOPIC, FORMER_REPLICAS
-from sprawl.quorum.wanted_replicas import former_replicas_of
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, topic
 

@@ -24,7 +24,7 @@ from sprawl.api.problems import Problem
 from sprawl.api.proxies import proxy_ends_tls
 from sprawl.config.access import PLAIN, SCRAM, ListenerLogins
 from sprawl.config.listeners import is_loopback
-from sprawl.quorum.security_image import SecurityImage
+from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime import Runtime
 from sprawl.security.access import ANONYMOUS, Principal

@@ -6,7 +6,7 @@ from msgspec import structs
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
-from sprawl.quorum.slow_disks import stepped_aside
+from sprawl.controller.slow_disks import stepped_aside
 
 
 class LoadRoutes(HttpRoutes):

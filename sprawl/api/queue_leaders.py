@@ -15,7 +15,7 @@ from sprawl.api.declarations import Caller
 from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.queues import ACKNOWLEDGE_RECEIPTS, ReceiptsCall, ReceiptsQuery, ReceivedRecords, RecordRefusal
 from sprawl.handlers.share_fetch import EXACT, by_topic
-from sprawl.quorum.image import TopicIdPartition, TopicImage
+from sprawl.metadata.image import TopicIdPartition, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut

@@ -36,8 +36,8 @@ from sprawl.contract.queues import (
     UnavailablePartition,
 )
 from sprawl.contract.records import MOST_RECORDS, DecodedParts
-from sprawl.quorum.image import TopicImage
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.security_changes import QuotaKey
+from sprawl.metadata.image import TopicImage
 from sprawl.quotas.request_throttle import REQUEST_TIME_MOST, TimedWork
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget
 from sprawl.reading.left_out import LeftOut

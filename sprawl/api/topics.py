@@ -35,13 +35,13 @@ from sprawl.contract.topics import (
     TopicSelection,
     TopicSummary,
 )
+from sprawl.metadata.image import ConfigKind, TopicImage
 from sprawl.objects.errors import StoreError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.topic_description import describe_partitions, describe_topic
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics
 from sprawl.operations.unread import TopicReaders
-from sprawl.quorum.image import ConfigKind, TopicImage
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.schema_fields import messages_of
 from sprawl.schemas.topic_subjects import TopicPart

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from sprawl.api.declarations import Caller
 from sprawl.api.problems import problem_of
 from sprawl.contract.topics import TopicSelection
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, ResourceType, Scope, topic
 from sprawl_protocol.errors import ApiError, ErrorCode

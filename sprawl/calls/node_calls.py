@@ -15,8 +15,8 @@ import msgspec
 
 from sprawl.calls.envelopes import answer_envelope, call_envelope, call_json, opened_answer, refusal_envelope
 from sprawl.contract.calls import CONTROLLER, A, NodeAnswers, NodeCall, Q
-from sprawl.quorum.controller_client import LANE, ControllerClient
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.controller.controller_client import LANE, ControllerClient
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.security.access import NODE, Principal, Requester
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.reporting.metrics import Registry, Rows
 
 CURRENT_MS: Final = 10_000

@@ -12,7 +12,7 @@ from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load.hottest import hottest
 from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.intelligence.scaling.service import ScalingService
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.metrics import Registry, Rows
 
 if TYPE_CHECKING:

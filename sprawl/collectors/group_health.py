@@ -27,7 +27,7 @@ from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
-from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Clock

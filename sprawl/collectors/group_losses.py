@@ -11,7 +11,7 @@ from sprawl.events.event_log import RECORDS_SKIPPED, UNREAD_DELETED, UNREAD_EXPI
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, LossReason, PartitionLag, UnreadLoss
 from sprawl.groups.offsets import TopicNamePartition
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError
 

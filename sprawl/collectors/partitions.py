@@ -13,8 +13,8 @@ from functools import partial
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
+from sprawl.metadata.image import MetadataImage, PartitionImage
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage, PartitionImage
 from sprawl.reporting.metrics import Registry, Rows
 from sprawl.runtime.turns import TURN, finish
 from sprawl.storage.cleaner import Cleaner

@@ -19,10 +19,10 @@ from operator import attrgetter
 from typing import Any, Final, cast
 from uuid import UUID
 
+from sprawl.controller.security_changes import QuotaKey
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.topic_traffic import TopicTraffic, TrafficByTopic
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas, QuotaUse
 from sprawl.reporting.history import TopicWriter
 from sprawl.reporting.metrics import OTHER, Counter, Family, Gauge, Histogram, Registry, Rows

@@ -18,7 +18,7 @@ from sprawl.config.topics import TRAFFIC_DROP_LEVEL
 from sprawl.contract.diagnosis import Level, Subject
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.intelligence.usual_traffic import TrafficPast, TrafficShortfall, UsualTraffic
-from sprawl.quorum.image import TopicImage
+from sprawl.metadata.image import TopicImage
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns

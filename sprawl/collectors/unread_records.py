@@ -28,7 +28,7 @@ from sprawl.contract.unread import (
     UnreadQuestion,
 )
 from sprawl.groups.health.facts import NEAR_OFFSETS
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -16,8 +16,8 @@ from uuid import UUID
 from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep, report_failure
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.quorum.deleted_topics import ended_notes
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.deleted_topics import ended_notes
+from sprawl.metadata.image import MetadataImage
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -29,9 +29,9 @@ from sprawl.delays.batches import (
 from sprawl.delays.copy_plan import Copies, CopyPlan, CopyProgress
 from sprawl.delays.copy_producer import CopyProducer
 from sprawl.delays.delay_index import DelayedRecord, DelayIndex
+from sprawl.metadata.image import TopicImage
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import FetchWait
-from sprawl.quorum.image import TopicImage
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.turns import TURN
 from sprawl.storage.reading import LogRead

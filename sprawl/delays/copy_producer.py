@@ -18,7 +18,7 @@ from sprawl.client.topic_client import Leader, TopicClient, check
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.delays.copy_plan import CopyProgress
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
-from sprawl.quorum.image import TopicImage
+from sprawl.metadata.image import TopicImage
 from sprawl.runtime.turns import InThread
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode, RecordsRefused

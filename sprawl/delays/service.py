@@ -17,9 +17,9 @@ from sprawl.delays.copier import DelayCopier
 from sprawl.delays.copy_producer import CoordinatorLocator, CopyProducer
 from sprawl.delays.delay_index import DelayIndex
 from sprawl.internal_topics.common_topic import TopicDependencies
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.runtime import KeyValueStore, Runtime
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.unified_log import Beginning
-from sprawl.quorum.image import TopicIdPartition
 
 
 class LeaderReplaced(Exception):

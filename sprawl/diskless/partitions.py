@@ -31,14 +31,14 @@ from sprawl.diskless.sections import JournalSection
 from sprawl.diskless.tail_copy import MissingRecords, TailCopy
 from sprawl.diskless.tails import JournalTails, list_journals, seal, sweep
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits, JournalWriter, StoredObjects
+from sprawl.metadata.deleted_topics import find_kept, is_live_or_kept
+from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.objects.errors import ForeignBucket, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
-from sprawl.quorum.deleted_topics import find_kept, is_live_or_kept
-from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import pause_after
 from sprawl.runtime.tasks import cancel_all

@@ -12,9 +12,9 @@ from dataclasses import replace
 
 from sprawl.diskless.sections import JournalSection
 from sprawl.diskless.writer import JournalWriter
+from sprawl.metadata.image import PartitionImage
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.waiting import Commit
-from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Clock
 from sprawl.storage.log import Log
 from sprawl_protocol.errors import ApiError, ErrorCode

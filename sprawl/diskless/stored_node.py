@@ -45,6 +45,8 @@ from sprawl.diskless.objects import BadJournalObject, JournalPart
 from sprawl.diskless.tail_copy import write_now
 from sprawl.diskless.tails import parts_of, seal
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits, JournalWriter
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
+from sprawl.metadata.voters import NOBODY, keep, state_in
 from sprawl.objects.errors import (
     MALFORMED_JSON,
     ForeignBucket,
@@ -57,8 +59,6 @@ from sprawl.objects.opening import OpenStore, open_store
 from sprawl.objects.probe import check_conditions, read_marker, refuse_other_cluster
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.quorum.voters import NOBODY, keep, state_in
 from sprawl.runtime import Runtime, SmallState
 from sprawl.runtime.interface import is_directory
 from sprawl.runtime.tasks import cancel_all, until_first_ends

@@ -33,10 +33,10 @@ from sprawl.diskless.objects import (
     start_key,
 )
 from sprawl.diskless.writer import first_number, raise_start
+from sprawl.metadata.image import BrokerImage, TopicIdPartition
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
-from sprawl.quorum.image import BrokerImage, TopicIdPartition
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.batches import headers
 

@@ -27,9 +27,9 @@ from typing import Any, Final
 from sprawl.client.topic_client import EARLIEST, LATEST
 from sprawl.events.metadata_events import FORMING, events_of
 from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
-from sprawl.quorum.history import Step
-from sprawl.quorum.image import EVENTS_TOPIC
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import EVENTS_TOPIC
+from sprawl.raft.history import Step
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.pauses import set_within

@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from sprawl.quorum.brokers import WEIGHT, weight_of
-from sprawl.quorum.history import Step
-from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage
-from sprawl.quorum.machines import machine_of
-from sprawl.quorum.records import (
+from sprawl.controller.brokers import WEIGHT, weight_of
+from sprawl.controller.slow_disks import stepped_aside
+from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage
+from sprawl.metadata.machines import machine_of
+from sprawl.metadata.records import (
     NO_CHANGE,
     NO_LEADER,
     BrokerRegistrationChangeRecord,
@@ -29,8 +29,8 @@ from sprawl.quorum.records import (
     UnfenceBrokerRecord,
     UnregisterBrokerRecord,
 )
-from sprawl.quorum.slow_disks import stepped_aside
-from sprawl.quorum.voters import ReplicaKey
+from sprawl.metadata.voters import ReplicaKey
+from sprawl.raft.history import Step
 
 _NAMED_MOST: Final = 1000
 """Limit of partitions listed in one event."""

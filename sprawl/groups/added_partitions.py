@@ -21,7 +21,7 @@ from sprawl.groups.records import OffsetRecord
 from sprawl.groups.requests import Instant
 from sprawl.groups.shard import Shard
 from sprawl.groups.subscription import SUBSCRIBING
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.security.reserved_names import TABLE_GROUP
 
 REMEMBERED_MS: Final = 3_600_000

@@ -29,8 +29,8 @@ from sprawl.groups.offsets import GroupOffsets
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -25,7 +25,7 @@ from sprawl.groups.shard import Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.internal_topics.keyed_log import KeyValue
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -20,7 +20,7 @@ from sprawl.groups.deadlines import Alarm, DeadlineKind, Deadlines, session_of
 from sprawl.groups.requests import Instant
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscribed_topics import hash_of
-from sprawl.quorum.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _PREFIX: Final = "group."

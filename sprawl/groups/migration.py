@@ -35,7 +35,7 @@ from sprawl.groups.subscription import (
     read_assignment,
     read_subscription,
 )
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
 _STICKY: Final = frozenset({"sticky", "cooperative-sticky"})

@@ -13,7 +13,7 @@ from sprawl.groups.deadlines import Deadlines
 from sprawl.groups.membership import GroupMembership
 from sprawl.groups.requests import Instant
 from sprawl.groups.state_records import TargetEpoch, put_or_delete
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 D = TypeVar("D")

@@ -17,8 +17,8 @@ from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.events.event_log import STOPS_WAITING
 from sprawl.internal_topics.common_topic import NodeLane
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -22,7 +22,7 @@ from sprawl.groups.records import HISTORY_KEY, SAVED_OFFSET_KEY
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl_protocol.errors import ApiError

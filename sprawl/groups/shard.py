@@ -37,8 +37,8 @@ from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
 from sprawl.internal_topics.keyed_log import KeyValue
-from sprawl.quorum.deleted_topics import find_kept, is_live_or_kept
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.deleted_topics import find_kept, is_live_or_kept
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.records import NO_PRODUCER_ID
 

@@ -23,8 +23,8 @@ from sprawl.groups.records import GroupsRecord
 from sprawl.groups.shard import Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
-from sprawl.quorum.deleted_topics import is_live_or_kept
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.deleted_topics import is_live_or_kept
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.config.definitions import compile_pattern
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

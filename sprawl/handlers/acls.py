@@ -10,10 +10,10 @@ from collections.abc import Callable, Iterator
 from enum import IntEnum
 from typing import Any, Final, TypeVar, cast
 
+from sprawl.controller.security_changes import AclChanges, check_new_entry
 from sprawl.handlers.api import AdministrativeAct, ApiHandlers, api, refused
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.security_changes import AclChanges, check_new_entry
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import AllowAll, Authorizer, Operation, ResourceType
 from sprawl.security.acl import AclEntry, AclFilter, Pattern, Permission

@@ -11,8 +11,8 @@ from collections.abc import Callable, Container, Iterable
 from typing import Final
 
 from sprawl.handlers.api import APIS, Access, ApiHandlers, Callers, api
-from sprawl.quorum.features import ALWAYS_ON, SUPPORTED
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.features import ALWAYS_ON, SUPPORTED
+from sprawl.metadata.image import MetadataImage
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.errors import ErrorCode

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.cluster_control import Heartbeat, HeartbeatOutcome
+from sprawl.controller.controller import Controller
+from sprawl.controller.isr_changes import ANY_EPOCH, IsrChange
 from sprawl.handlers.api import ApiHandlers, Callers, api
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.cluster_control import Heartbeat, HeartbeatOutcome
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ListenerImage
-from sprawl.quorum.isr_changes import ANY_EPOCH, IsrChange
+from sprawl.metadata.image import ListenerImage
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError

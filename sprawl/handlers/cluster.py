@@ -11,15 +11,15 @@ from collections.abc import Awaitable, Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
+from sprawl.controller.controller import Controller
 from sprawl.handlers.api import Access, ApiHandlers, Callers, api
 from sprawl.handlers.metadata import controller_for_clients
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.features import FeatureChange
-from sprawl.quorum.image import METADATA_TOPIC, MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.serving import QuorumService, ReplicaProgress
-from sprawl.quorum.voters import LISTENER, Address, ReplicaKey
+from sprawl.metadata.features import FeatureChange
+from sprawl.metadata.image import METADATA_TOPIC, MetadataImage
+from sprawl.metadata.voters import LISTENER, Address, ReplicaKey
+from sprawl.raft.quorum import MetadataQuorum
+from sprawl.raft.serving import QuorumService, ReplicaProgress
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.security.access import CLUSTER, NO_OPERATIONS_ASKED, Authorizer, Operation, authorized_operations
 from sprawl.wire.dispatch import RequestContext
@@ -63,7 +63,7 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.primitives import NO_ID
 
 if TYPE_CHECKING:
-    from sprawl.quorum.bootstrap import Bootstrap
+    from sprawl.raft.bootstrap import Bootstrap
 
 _BROKERS: Final = 1
 _CONTROLLERS: Final = 2

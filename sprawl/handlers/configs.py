@@ -13,11 +13,8 @@ from typing import Any, Final, TypeVar
 
 from sprawl.config.definitions import ConfigType
 from sprawl.config.delays import target_of
-from sprawl.handlers import loggers
-from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
-from sprawl.handlers.served_by import ActiveController, NamedBrokers
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, without_effect
-from sprawl.quorum.config_descriptions import (
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, without_effect
+from sprawl.controller.config_descriptions import (
     ConfigEntry,
     ConfigSource,
     TopicDescriptions,
@@ -29,10 +26,13 @@ from sprawl.quorum.config_descriptions import (
     describe_group,
     describe_machines,
 )
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
-from sprawl.quorum.settings import ClusterSettings
-from sprawl.quorum.topic_changes import check_topic_name
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import check_topic_name
+from sprawl.handlers import loggers
+from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
+from sprawl.handlers.served_by import ActiveController, NamedBrokers
+from sprawl.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
+from sprawl.metadata.settings import ClusterSettings
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, group, topic
 from sprawl.wire.dispatch import RequestContext

@@ -12,8 +12,8 @@ from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
-from sprawl.quorum.features import check_consumer_groups
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.features import check_consumer_groups
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.security.access import (
     Authorizer,
     Operation,

@@ -10,12 +10,12 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any, Final
 
+from sprawl.controller import security_changes
+from sprawl.controller.controller import Controller
+from sprawl.controller.security_changes import SaltedPassword, ScramChange, TokenLifetimes
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum import security_changes
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.security_changes import SaltedPassword, ScramChange, TokenLifetimes
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import ANONYMOUS, Authorizer, Operation, Principal, Resource, ResourceType

@@ -15,7 +15,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol, cast
 
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import EVERYWHERE, Scope
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.compiler import put_varint

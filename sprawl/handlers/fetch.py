@@ -16,6 +16,7 @@ from typing import Final
 
 from sprawl.contract.client_facts import ClientName
 from sprawl.handlers.api import Access, ApiHandlers, api
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
@@ -32,9 +33,8 @@ from sprawl.pending.pending_fetch import FetchServices, PendingFetch, Work
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.pending.request_timeouts import RequestTimeouts
 from sprawl.pending.slow_reads import MUCH, SlowReads
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.requests import is_metadata_fetch
-from sprawl.quorum.serving import QuorumService
+from sprawl.raft.requests import is_metadata_fetch
+from sprawl.raft.serving import QuorumService
 from sprawl.routing.leader_hints import LeaderHints
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock

@@ -15,12 +15,12 @@ from uuid import UUID
 
 from sprawl.calls.envelopes import CALL_API_KEY, opened_principal, packed_principal
 from sprawl.calls.node_calls import NodeCalls
+from sprawl.controller.controller_client import ControllerClient
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import ApiHandlers, Callers, api, refused
 from sprawl.handlers.coordinators import Coordinators
-from sprawl.quorum.controller_client import ControllerClient
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import MetadataImage
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError

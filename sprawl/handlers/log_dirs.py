@@ -12,7 +12,7 @@ from typing import Final
 from sprawl.handlers.api import ApiHandlers, api
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.served_by import for_all_nodes
-from sprawl.quorum.image import METADATA_TOPIC, MetadataImage
+from sprawl.metadata.image import METADATA_TOPIC, MetadataImage
 from sprawl.runtime import FileSystem
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation

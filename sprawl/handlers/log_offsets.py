@@ -10,9 +10,9 @@ from typing import Any, Final
 from sprawl.events.event_log import RECORDS_DELETED
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import PartitionLeaders, idempotent
+from sprawl.metadata.settings import check_client_may_write
 from sprawl.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.settings import check_client_may_write
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import TURN
 from sprawl.security.access import CLUSTER, Authorizer, Operation, check_access, topic

@@ -9,7 +9,7 @@ import logging
 from collections.abc import Sequence
 from typing import Final
 
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 ROOT: Final = "root"

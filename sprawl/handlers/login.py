@@ -16,9 +16,9 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.config.access import OAUTHBEARER, PLAIN, ListenerLogins
+from sprawl.controller.security_changes import is_valid_token
 from sprawl.handlers.api import ApiHandlers, Callers, api
-from sprawl.quorum.security_changes import is_valid_token
-from sprawl.quorum.security_image import SecurityImage
+from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.late_imports import import_in_thread

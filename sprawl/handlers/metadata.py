@@ -16,15 +16,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.controller.controller_client import AnyController
+from sprawl.controller.topic_changes import DEFAULT, WantedTopic, is_topic_name
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.encoded_metadata import EncodedMetadata, EncodedTopics
 from sprawl.handlers.topics import Settled
-from sprawl.quorum.controller_client import AnyController
-from sprawl.quorum.features import LINKS
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.topic_changes import DEFAULT, WantedTopic, is_topic_name
+from sprawl.metadata.features import LINKS
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.quotas.client_quotas import MutationCharges, MutationQuota
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints, Routes
 from sprawl.routing.isolation import Isolation
 from sprawl.security.access import (

@@ -20,9 +20,9 @@ from sprawl.groups.coordinator_shard import Committer, OffsetReader, Offsets
 from sprawl.groups.offsets import NO_PARTITIONS, UNKNOWN_TOPIC_ID, CommittedOffset, GroupOffsets, TopicNamePartition
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import CommittedOffsets, CoordinatorOfGroup
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.partitions.waiting import Commit
 from sprawl.pending.request_timeouts import RequestTimeout, RequestTimeouts
-from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic

@@ -22,6 +22,8 @@ from typing import Any, Final
 
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.served_by import PartitionLeaders
+from sprawl.metadata.image import INTERNAL_TOPICS
+from sprawl.metadata.settings import check_client_may_write
 from sprawl.partitions.append import ProducerChecks, TopicSettings, check_import, check_produce
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.transaction_verification import TransactionGuard
@@ -31,8 +33,6 @@ from sprawl.pending.produce_answer import ProduceAnswer
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.pending.request_timeouts import RequestTimeouts
 from sprawl.pending.transactional_produce import TransactionalProduce
-from sprawl.quorum.image import INTERNAL_TOPICS
-from sprawl.quorum.settings import check_client_may_write
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.producer_traffic import ProducerTraffic
 from sprawl.routing.leader_hints import LeaderHints

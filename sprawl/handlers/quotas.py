@@ -7,12 +7,12 @@ from enum import IntEnum
 from operator import itemgetter
 from typing import Any
 
+from sprawl.controller.controller import Controller
+from sprawl.controller.security_changes import CLIENT_ID, IP, USER, QuotaChange, QuotaKey
 from sprawl.handlers.api import AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.security_changes import CLIENT_ID, IP, USER, QuotaChange, QuotaKey
-from sprawl.quorum.security_image import QuotaEntity
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.security_image import QuotaEntity
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Authorizer, Operation
 from sprawl.wire.dispatch import RequestContext

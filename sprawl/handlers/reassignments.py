@@ -10,11 +10,11 @@ from collections.abc import Callable
 from itertools import groupby
 from typing import cast
 
+from sprawl.controller.controller import Controller
+from sprawl.controller.elections import Election, ElectionType, Reassignment, elections, under_way
 from sprawl.handlers.api import ApiHandlers, api
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.elections import Election, ElectionType, Reassignment, elections, under_way
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.access import Authorizer, Operation
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey

@@ -13,9 +13,9 @@ from typing import Any, Final, cast
 from uuid import UUID
 
 from sprawl.handlers.api import Access, ApiHandlers, api
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.watchers import FetchWait
 from sprawl.pending.read_scheduler import ReadScheduler
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.routing.leader_hints import LeaderHints
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic

@@ -18,8 +18,8 @@ from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.consumer_groups import assignment_of, described_assignment
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups, CoordinatorsOfShares
-from sprawl.quorum.features import check_share_groups
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.features import check_share_groups
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.security.access import (
     Authorizer,
     Operation,

@@ -12,6 +12,8 @@ from dataclasses import replace
 from typing import Final
 from weakref import WeakValueDictionary
 
+from sprawl.controller.controller_client import AnyController
+from sprawl.controller.topic_changes import DEFAULT, WantedTopic, is_topic_name
 from sprawl.groups.consumer.members import JOINING, LEAVING_FOR_A_WHILE
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.rebalance import named
@@ -33,10 +35,8 @@ from sprawl.groups.streams.topology import (
 from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.groups import described_groups
 from sprawl.handlers.served_by import CoordinatorOfGroup, CoordinatorsOfGroups
-from sprawl.quorum.controller_client import AnyController
-from sprawl.quorum.features import check_streams_groups
-from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
-from sprawl.quorum.topic_changes import DEFAULT, WantedTopic, is_topic_name
+from sprawl.metadata.features import check_streams_groups
+from sprawl.metadata.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.security.access import (
     CLUSTER,
     Authorizer,

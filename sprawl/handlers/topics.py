@@ -15,13 +15,13 @@ from uuid import UUID
 
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
+from sprawl.controller.config_descriptions import TopicDescriptions
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import NewPartitions, WantedTopic
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.config_descriptions import TopicDescriptions
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl.quorum.settings import ClusterSettings
-from sprawl.quorum.topic_changes import NewPartitions, WantedTopic
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.settings import ClusterSettings
 from sprawl.quotas.client_quotas import MutationCharges, MutationQuota
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, topic

@@ -16,8 +16,8 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.offsets import find_topic
 from sprawl.handlers.served_by import CoordinatorOfGroup
 from sprawl.internal_topics.keyed_log import TransactionalProducer
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.partitions.transaction_verification import TransactionSupport
-from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime import Clock
 from sprawl.security.access import NODE, Authorizer, Operation, check_access, group
 from sprawl.security.reserved_names import check_group_for_applications, check_transactional_id

@@ -22,8 +22,8 @@ from sprawl.handlers.api import Access, ApiHandlers, api
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.handlers.served_by import CoordinatorOfTransaction, CoordinatorsOfTransactions, EveryCoordinator
 from sprawl.internal_topics.keyed_log import TransactionalProducer, TransactionEnd
+from sprawl.metadata.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.partitions.waiting import Commit
-from sprawl.quorum.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import (

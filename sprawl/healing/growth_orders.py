@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from functools import partial
 
 from sprawl.contract.topics import GrowingTopic, GrowthOrder
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
+from sprawl.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
 from sprawl.events.event_log import Audit
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
-from sprawl.quorum.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -10,7 +10,7 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
   controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync.
-- Topics that wait for more replicas get them as nodes join (`quorum/wanted_replicas.py`).
+- Topics that wait for more replicas get them as nodes join (`controller/wanted_replicas.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
 chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
@@ -25,17 +25,17 @@ from itertools import islice
 from typing import Final
 from uuid import UUID
 
+from sprawl.controller.brokers import FULL, RAMP, RAMP_STEP_PERCENT, setting_of, weight_of
+from sprawl.controller.elections import Reassignment
+from sprawl.controller.leadership import all_partitions
+from sprawl.controller.slow_disks import stepped_aside
+from sprawl.controller.survivors import recovered_nodes
+from sprawl.controller.topic_changes import placeable
+from sprawl.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, all_wanted, machine_of
 from sprawl.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
+from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.metadata.records import NO_LEADER
 from sprawl.placement import dht
-from sprawl.quorum.brokers import FULL, RAMP, RAMP_STEP_PERCENT, setting_of, weight_of
-from sprawl.quorum.elections import Reassignment
-from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
-from sprawl.quorum.leadership import all_partitions
-from sprawl.quorum.records import NO_LEADER
-from sprawl.quorum.slow_disks import stepped_aside
-from sprawl.quorum.survivors import recovered_nodes
-from sprawl.quorum.topic_changes import placeable
-from sprawl.quorum.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, all_wanted, machine_of
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Label = Callable[[BrokerImage], str]

@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.controller.brokers import RAMP
+from sprawl.controller.controller import Controller
+from sprawl.controller.wanted_replicas import wanted_of
 from sprawl.events.event_log import EventLog
 from sprawl.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.replication import MIN_IN_SYNC
-from sprawl.quorum.brokers import RAMP
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.wanted_replicas import wanted_of
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -21,8 +21,8 @@ from sprawl.intelligence.load.diary import LocalReports, hours
 from sprawl.intelligence.load.meter import SPAN_SECONDS, Lags
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReporter
 from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
+from sprawl.metadata.image import LOAD_TOPIC
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import LOAD_TOPIC
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.turns import finish_in_turns

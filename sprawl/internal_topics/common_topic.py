@@ -13,10 +13,10 @@ from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.client.topic_client import Leader, TopicClient, check
+from sprawl.controller.controller_client import AnyController
 from sprawl.internal_topics.replication import OWN_REPLICAS
-from sprawl.quorum.controller_client import AnyController
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import MetadataImage
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.compression import Codec

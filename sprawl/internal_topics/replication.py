@@ -15,9 +15,9 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from sprawl.metadata.image import Move as Copying
+from sprawl.metadata.image import TopicImage
 from sprawl.placement.dht import Candidate, ReplicaMove
-from sprawl.quorum.image import Move as Copying
-from sprawl.quorum.image import TopicImage
 
 OWN_REPLICAS: Final = 3
 """Default replication factor of internal topics."""

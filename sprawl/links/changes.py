@@ -12,14 +12,16 @@ from uuid import UUID
 
 from sprawl.config.delays import target_of
 from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
+from sprawl.controller.topic_policy import check_unprotected
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import remember_earlier_topics, remember_retention, taken_retention
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings, check_link_name
-from sprawl.quorum.deleted_topics import find_kept
-from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
-from sprawl.quorum.mirrors import (
+from sprawl.metadata.deleted_topics import find_kept
+from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.metadata.mirrors import (
     BEGUN,
     EPOCHS,
     FOLLOWED,
@@ -31,7 +33,7 @@ from sprawl.quorum.mirrors import (
     MirrorState,
     follows_retention,
 )
-from sprawl.quorum.records import (
+from sprawl.metadata.records import (
     ConfigRecord,
     FeatureLevelRecord,
     MetadataRecord,
@@ -40,8 +42,6 @@ from sprawl.quorum.records import (
     ProducerIdsRecord,
     RemoveTopicRecord,
 )
-from sprawl.quorum.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
-from sprawl.quorum.topic_policy import check_unprotected
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.primitives import NO_ID
 

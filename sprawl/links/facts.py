@@ -15,8 +15,8 @@ import msgspec
 
 from sprawl.config.definitions import split_list
 from sprawl.contract.link_calls import MirrorGap
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.records import ConfigRecord, MetadataRecord
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.records import ConfigRecord, MetadataRecord
 
 T = TypeVar("T")
 _KIND: Final = ConfigKind.BROKER_LOGGER

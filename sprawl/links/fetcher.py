@@ -38,11 +38,11 @@ from sprawl.links.old_formats import converted, has_old_format
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.staleness import LOST_SUCCESSORS, why_stale
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.batches import LOG_OVERHEAD, end_of_whole, headers, stamp

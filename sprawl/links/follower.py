@@ -21,9 +21,9 @@ from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.fetcher import MirrorEvents, MirrorFetcher, MirrorPartition
 from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.fetcher import fill_gap
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

@@ -55,8 +55,8 @@ from sprawl.links.source_groups import (
 )
 from sprawl.links.verify.groups import ComparedGroup, group_findings, refusal_finding
 from sprawl.links.verify.topics import promoted_at
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import EPOCHS, LinkedTopic, MirrorState
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.mirrors import EPOCHS, LinkedTopic, MirrorState
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.share.partition_state import SharePartitionKey

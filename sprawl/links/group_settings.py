@@ -14,15 +14,15 @@ from typing import Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import attribute
 from sprawl.config.groups import GROUP_DEFINITIONS
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
+from sprawl.controller.config_descriptions import ConfigSource
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.source_groups import SHARE, STREAMS, list_groups
 from sprawl.links.topic_settings import SourceSettings, read_settings
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
-from sprawl.quorum.config_descriptions import ConfigSource
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (

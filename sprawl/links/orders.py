@@ -17,6 +17,7 @@ from sprawl.contract.link_calls import (
     NewLinkOrder,
 )
 from sprawl.contract.links import LinkPlan, TopicOutcome
+from sprawl.controller.controller import Controller
 from sprawl.links import changes, facts
 from sprawl.links.homes.orders import HomeOrders, refuse_any
 from sprawl.links.homes.topic_leaders import AskLeader
@@ -28,11 +29,10 @@ from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, in_usu
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
 from sprawl.links.verify.results import forget_results, mark_differing
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.features import LINKS
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.mirrors import MirrorState
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.features import LINKS
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.mirrors import MirrorState
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
 from sprawl.wire.sasl import AWS_MSK_IAM

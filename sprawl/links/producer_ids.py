@@ -11,8 +11,8 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl.contract.link_calls import LowProducer
-from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.turns import in_turns
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from sprawl.contract.links import TopicOutcome
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState, follows_retention
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState, follows_retention
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _KEEPING: Final = "`link failover` keeps the records in an ordinary topic"

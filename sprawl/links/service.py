@@ -25,6 +25,7 @@ from sprawl.contract.link_calls import (
     WrittenEnd,
 )
 from sprawl.contract.link_findings import NodeFindings, RecordRange
+from sprawl.controller.controller import Controller
 from sprawl.links.acl_follower import AclFollower
 from sprawl.links.changes import PAUSED, mirrors_of
 from sprawl.links.epoch_shift import EpochShift
@@ -41,12 +42,11 @@ from sprawl.links.verify.topics import way_back_findings
 from sprawl.links.watcher import LinkWatcher
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
 from sprawl.links.writes.forwarder import WriteForwarder
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.metadata.mirrors import EPOCHS, LINK, LinkedTopic, MirrorState
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicIdPartition
-from sprawl.quorum.mirrors import EPOCHS, LINK, LinkedTopic, MirrorState
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns

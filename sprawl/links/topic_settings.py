@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 from sprawl.client.topic_client import error_code
 from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import FOREVER, TOPIC_DEFINITIONS, TopicConfig
-from sprawl.quorum.config_descriptions import ConfigSource
-from sprawl.quorum.mirrors import FOLLOWED
+from sprawl.controller.config_descriptions import ConfigSource
+from sprawl.metadata.mirrors import FOLLOWED
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import DescribeConfigsResponse
 

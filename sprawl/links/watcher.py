@@ -14,16 +14,16 @@ from typing import Final
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.changes import SourceTopic, follow_topic, is_followed, leave_topics, why_not_followed
 from sprawl.links.facts import SourceIdentity, remember_source, source_identity
 from sprawl.links.group_settings import GroupSettingsFollower
 from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.deleted_topics import all_notes
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.deleted_topics import all_notes
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (

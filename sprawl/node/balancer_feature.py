@@ -28,12 +28,12 @@ from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.intelligence.scaling.service import ScalingService
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.replication import OWN_REPLICAS
+from sprawl.metadata.addresses import host_label
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.partitions.manager import PartitionManager
-from sprawl.quorum.addresses import host_label
 from sprawl.share.settings import TOPIC as SHARE_STATE_TOPIC
 from sprawl.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 

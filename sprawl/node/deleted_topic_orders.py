@@ -33,23 +33,9 @@ from sprawl.contract.deleted_topics import (
     UndeleteQuery,
 )
 from sprawl.contract.topics import OneTopic
-from sprawl.events.event_log import Audit
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.deleted_topics import (
-    DeletedTopic,
-    all_notes,
-    deleted_topics,
-    end_note,
-    find_deleted,
-    give_up_all,
-    mark_returning,
-)
-from sprawl.quorum.features import without_undelete
-from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
-from sprawl.quorum.undeletion import (
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
+from sprawl.controller.undeletion import (
     TABLE_MODE,
     Holdings,
     Undeletion,
@@ -59,6 +45,20 @@ from sprawl.quorum.undeletion import (
     topic_to_replace,
     undelete,
 )
+from sprawl.events.event_log import Audit
+from sprawl.metadata.deleted_topics import (
+    DeletedTopic,
+    all_notes,
+    deleted_topics,
+    end_note,
+    find_deleted,
+    give_up_all,
+    mark_returning,
+)
+from sprawl.metadata.features import without_undelete
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.records import MetadataRecord
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic, topic

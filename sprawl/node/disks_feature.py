@@ -2,7 +2,7 @@
 
 Each second a node samples its sync time (`gossip/sync_times.py`), and compares it with the times in the digests of the
 others. A node without syncs of its own syncs a small file, so that an idle node has a time, too. The active controller
-notes the slow nodes in the metadata, and takes their partitions (`quorum/slow_disks.py`).
+notes the slow nodes in the metadata, and takes their partitions (`controller/slow_disks.py`).
 
 A slow node must keep its event loop running, because only its answers send waiting producers to the new leaders.
 """
@@ -19,13 +19,13 @@ from typing import Any, Final
 
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.loads import DISK, DiskFigures
+from sprawl.controller.slow_disks import may_step_aside, note_slow, noted_slow, stepped_aside
 from sprawl.gossip.sync_times import DiskComparison, SyncGauge
+from sprawl.metadata.addresses import host_label
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum.addresses import host_label
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.slow_disks import may_step_aside, note_slow, noted_slow, stepped_aside
 from sprawl.reporting.slow_disk import SlowDisk
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access

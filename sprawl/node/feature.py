@@ -6,21 +6,21 @@ from collections.abc import Callable, Coroutine, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.reporting.producer_traffic import ProducerTraffic
 
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
     from sprawl.config.identity import Identity
+    from sprawl.controller.controller_client import ServeHere
     from sprawl.diskless.partitions import JournalNames
     from sprawl.gossip.digest import Digest
     from sprawl.handlers.forwarder import Forwarder
+    from sprawl.metadata.image import MetadataImage
+    from sprawl.metadata.settings import ClusterSettings
     from sprawl.node.listeners import Listeners
     from sprawl.objects.opening import OpenStore
-    from sprawl.quorum.controller_client import ServeHere
-    from sprawl.quorum.image import MetadataImage
-    from sprawl.quorum.quorum import MetadataQuorum
-    from sprawl.quorum.settings import ClusterSettings
+    from sprawl.raft.quorum import MetadataQuorum
     from sprawl.reporting.fullness import UsedCapacity
     from sprawl.runtime import Runtime
     from sprawl.storage.manager import LogManager

@@ -12,8 +12,8 @@ from typing import Final
 
 from sprawl.config.definitions import ConfigError
 from sprawl.config.text_files import EncodingError, decode_text
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.security_image import scram_record
+from sprawl.metadata.records import MetadataRecord
+from sprawl.metadata.security_image import scram_record
 from sprawl.runtime import Runtime
 from sprawl.security.scram import LEAST_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
 

@@ -19,9 +19,9 @@ from sprawl.client.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.config.share_groups import KEY_ORDER
 from sprawl.contract.deliveries import WAITING_COUNT
 from sprawl.contract.topics import OneTopic
+from sprawl.controller.delay_topics import delay_topics_of
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
-from sprawl.quorum.delay_topics import delay_topics_of
-from sprawl.quorum.image import ConfigKind, TopicImage
+from sprawl.metadata.image import ConfigKind, TopicImage
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
 from sprawl.runtime.turns import InThread

@@ -29,12 +29,12 @@ from sprawl.contract.link_calls import (
 )
 from sprawl.contract.link_findings import LinkFinding, NodeFindings, RecordRange
 from sprawl.internal_topics.common_topic import NodeLane
+from sprawl.metadata.features import LINKS
+from sprawl.metadata.image import ConfigKind, TopicIdPartition
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum.features import LINKS
-from sprawl.quorum.image import ConfigKind, TopicIdPartition
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
@@ -325,7 +325,7 @@ class LinksFeature(NodeFeature):
         self._metadata.events.note(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
-        from sprawl.quorum.mirrors import follows_retention
+        from sprawl.metadata.mirrors import follows_retention
 
         return follows_retention(self._node.image().config(ConfigKind.TOPIC, topic))
 

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import PROTOCOLS, ListenerEndpoint
-from sprawl.quorum.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
-from sprawl.quorum.image import ListenerImage
-from sprawl.quorum.voters import LISTENER as PEER_LISTENER
-from sprawl.quorum.voters import Address
+from sprawl.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
+from sprawl.metadata.image import ListenerImage
+from sprawl.metadata.voters import LISTENER as PEER_LISTENER
+from sprawl.metadata.voters import Address
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.runtime import Runtime
 from sprawl.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from heapq import nlargest
 
 from sprawl.gossip.digest import MOST_PARTITIONS, Digest, HotPartition
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 
 @dataclass(frozen=True, slots=True)

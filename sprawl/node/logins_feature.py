@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Coroutine, Iterable, Mapping
 from typing import Any
 
+from sprawl.controller.security_changes import AclChanges, TokenLifetimes
 from sprawl.handlers.acls import AclHandlers
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.credentials import ScramUserHandlers, TokenHandlers
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
-from sprawl.quorum.security_changes import AclChanges, TokenLifetimes
 from sprawl.security.scram import TokenPasswords
 from sprawl_protocol.identifiers import new_uuid, text_of
 

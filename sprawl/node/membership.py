@@ -7,7 +7,7 @@ Gossip only gives hints. If this node is the controller, it asks each node that 
 - It is silent: it may be busy, paused or cut off. It keeps its partitions until its session expires, even if it has
   closed connections or announced its leave.
 
-The controller fences a dead process once its heartbeats are missing too (quorum/cluster_control.py).
+The controller fences a dead process once its heartbeats are missing too (controller/cluster_control.py).
 
 A node without seeds begins to gossip when the metadata image names another node. Until then it has no UDP socket and no
 timer, and has not imported the gossip modules. If the UDP port is not available, the node runs without gossip, logs the
@@ -24,13 +24,13 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sprawl.controller.controller import Controller
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.lifeguard import SwimSettings
 from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, State
-from sprawl.quorum.addresses import peer_address
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.addresses import peer_address
+from sprawl.metadata.image import MetadataImage
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.own_past import AGREEMENT_MS

@@ -10,6 +10,10 @@ from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.broker import BrokerConfig
 from sprawl.contract.client_facts import ClientFactKind
 from sprawl.contract.nodes import HANDOVER, RESERVE_NODE_IDS, HandedPartitions, WantedNodeIds
+from sprawl.controller.brokers import weight_of
+from sprawl.controller.controller import Controller
+from sprawl.controller.controller_client import AnyController, ControllerClient
+from sprawl.controller.node_ids import reserve
 from sprawl.coordinators.topic import WaitUntilApplied
 from sprawl.events.event_log import Audit, EventLog, EventTopic
 from sprawl.handlers.api import ApiHandlers
@@ -21,13 +25,9 @@ from sprawl.handlers.reassignments import ReassignmentHandlers
 from sprawl.handlers.topics import GrowthCheck, TopicHandlers
 from sprawl.healing.healing import RingPlacement
 from sprawl.internal_topics.common_topic import TopicDependencies
+from sprawl.metadata.addresses import host_label
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.node.feature import NodeFeature, NodeParts
-from sprawl.quorum.addresses import host_label
-from sprawl.quorum.brokers import weight_of
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.controller_client import AnyController, ControllerClient
-from sprawl.quorum.image import TopicIdPartition
-from sprawl.quorum.node_ids import reserve
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints

@@ -14,6 +14,7 @@ from sprawl.contract.topics import SEGMENTS
 from sprawl.contract.unread import OPEN_TRANSACTIONS, UNREAD
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.telemetry import TelemetryHandlers
+from sprawl.metadata.image import ConfigKind
 from sprawl.node.client_queries import ClientQueries
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -23,7 +24,6 @@ from sprawl.node.topic_queries import TopicQueries
 from sprawl.node.traffic_sums import TrafficSums
 from sprawl.node.transactions_feature import TransactionsFeature
 from sprawl.node.unread_queries import UnreadQueries
-from sprawl.quorum.image import ConfigKind
 from sprawl.reporting.history import Counts, NodeHistory
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access, group, may_see_topic, topic
 

@@ -4,7 +4,7 @@
   (`routing/isolation.py`).
 - A node probes each broker that has not answered a request, with large packets in both directions. It tells the
   controller which brokers do not answer its probes.
-- The controller moves leaderships away from one side of each cut (`quorum/network_cuts.py`).
+- The controller moves leaderships away from one side of each cut (`controller/network_cuts.py`).
 
 A healthy cluster sends no probes and no reports.
 """
@@ -18,15 +18,17 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
 from sprawl.contract.nodes import HANDOVER, PROBE, UNREACHABLE_BROKERS, PaddedProbe, UnreachableBrokers
+from sprawl.controller import lifecycle
+from sprawl.controller.brokers import PARTITIONS_AT_ONCE
+from sprawl.controller.elections import leadership_rules
+from sprawl.controller.leadership import all_partitions
+from sprawl.controller.network_cuts import CutJudge, NetworkCuts, work_around
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum import following, lifecycle
-from sprawl.quorum.brokers import PARTITIONS_AT_ONCE
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.quorum.leadership import all_partitions
-from sprawl.quorum.network_cuts import CutJudge, NetworkCuts, work_around
-from sprawl.quorum.records import MetadataRecord
+from sprawl.raft import following
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Requester
 from sprawl.wire.client import ClientError
@@ -202,7 +204,7 @@ class NetworkFeature(NodeFeature):
                 log.warning("brokers behind a cut of the network keep their partitions for now, retrying: %s", problem)
 
     def _changes(self, image: MetadataImage) -> list[MetadataRecord]:
-        return work_around(image, self.cuts, self._node.settings.leadership_rules(image), PARTITIONS_AT_ONCE)
+        return work_around(image, self.cuts, leadership_rules(self._node.settings, image), PARTITIONS_AT_ONCE)
 
 
 async def _echo(_: Requester, probe: PaddedProbe) -> PaddedProbe:

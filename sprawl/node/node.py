@@ -24,28 +24,28 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secret_in
 from sprawl.contract.nodes import HANDOVER_SECONDS
+from sprawl.controller.controller_client import ServeHere
+from sprawl.controller.survivors import given_up_directories
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.members import GossipMember
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
 from sprawl.handlers.node_logins import NodeLogins
+from sprawl.metadata.addresses import AddressBook, speaks_tls
+from sprawl.metadata.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
+from sprawl.metadata.records import MetadataRecord
+from sprawl.metadata.settings import ClusterSettings
+from sprawl.metadata.voters import Address, state_in
 from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import call_absent_brokers, know_peers, meet_seeds
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
-from sprawl.quorum.addresses import AddressBook, speaks_tls
-from sprawl.quorum.bootstrap import Bootstrap
-from sprawl.quorum.controller_client import ServeHere
-from sprawl.quorum.image import METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage
-from sprawl.quorum.metadata_log import MetadataLog, metadata_topic_config
-from sprawl.quorum.quorum import MetadataQuorum, QuorumDependencies
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.replica import SnapshotPolicy
-from sprawl.quorum.settings import ClusterSettings
-from sprawl.quorum.survivors import given_up_directories
-from sprawl.quorum.voters import Address, state_in
+from sprawl.raft.bootstrap import Bootstrap
+from sprawl.raft.metadata_log import MetadataLog, metadata_topic_config
+from sprawl.raft.quorum import MetadataQuorum, QuorumDependencies
+from sprawl.raft.replica import SnapshotPolicy
 from sprawl.reporting.fullness import UsedCapacity
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Runtime, SmallState

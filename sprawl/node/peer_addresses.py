@@ -6,10 +6,10 @@ import contextlib
 from asyncio.tasks import sleep
 from typing import Final
 
-from sprawl.quorum.addresses import AddressBook, peer_address
-from sprawl.quorum.image import BrokerImage, MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.voters import Address
+from sprawl.metadata.addresses import AddressBook, peer_address
+from sprawl.metadata.image import BrokerImage, MetadataImage
+from sprawl.metadata.voters import Address
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import SmallState
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections

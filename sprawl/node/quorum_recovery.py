@@ -1,6 +1,6 @@
 """Makes the stopped nodes of one machine the cluster, after the loss of a majority of the voters.
 
-In: their data directories. Out: a plan (`quorum/survivors.py` decides), and on request a new metadata snapshot.
+In: their data directories. Out: a plan (`controller/survivors.py` decides), and on request a new metadata snapshot.
 
 The node with the newest metadata becomes the only voter, and adds the others once they run. Its snapshot is the one
 step that counts, and is atomic: before it the old cluster is intact, and after it any other survivor can fetch the
@@ -18,23 +18,8 @@ from typing import Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import LOCK_FILE, Identity, identity_in, open_kept_twice
 from sprawl.config.topics import TopicConfig
-from sprawl.node.node import GIVEN_UP_KEY, power_failed
-from sprawl.quorum.addresses import peer_address
-from sprawl.quorum.features import check_features
-from sprawl.quorum.history import MetadataHistory
-from sprawl.quorum.image import (
-    METADATA_TOPIC,
-    METADATA_TOPIC_ID,
-    TIER_TOPIC,
-    ConfigKind,
-    MetadataImage,
-    TopicIdPartition,
-    TopicImage,
-)
-from sprawl.quorum.leadership import all_partitions
-from sprawl.quorum.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
-from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
-from sprawl.quorum.survivors import (
+from sprawl.controller.leadership import all_partitions
+from sprawl.controller.survivors import (
     LogEnds,
     PartitionFate,
     SurvivingPartition,
@@ -43,7 +28,22 @@ from sprawl.quorum.survivors import (
     recovered_image,
     surviving_partitions,
 )
-from sprawl.quorum.voters import NOBODY, Address, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.metadata.addresses import peer_address
+from sprawl.metadata.features import check_features
+from sprawl.metadata.image import (
+    METADATA_TOPIC,
+    METADATA_TOPIC_ID,
+    TIER_TOPIC,
+    ConfigKind,
+    MetadataImage,
+    TopicIdPartition,
+    TopicImage,
+)
+from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
+from sprawl.metadata.voters import NOBODY, Address, QuorumState, ReplicaKey, Voters, keep, state_in
+from sprawl.node.node import GIVEN_UP_KEY, power_failed
+from sprawl.raft.history import MetadataHistory
+from sprawl.raft.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
 from sprawl.runtime import Runtime, SmallState
 from sprawl.storage.damage_notes import lost_records, was_damage_found
 from sprawl.storage.directories import partition_directories

@@ -11,10 +11,10 @@ from sprawl.contract.calls import NoQuery
 from sprawl.contract.quotas import QUOTA_USE, NodeQuotaUse
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.quotas import QuotaHandlers
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum.image import MetadataImage
 from sprawl.quotas.client_quotas import ClientQuotas, QuotaUse
 from sprawl.quotas.connection_rules import ConnectionRules
 from sprawl.quotas.rates import Windows

@@ -15,6 +15,9 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.nodes import RELAY
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.cluster_control import HeartbeatTimes
+from sprawl.controller.lifecycle import BrokerLifecycle
 from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.fetch import FetchHandlers
@@ -22,6 +25,8 @@ from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
+from sprawl.metadata.features import DISKLESS, REGISTERED
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.tiers_feature import TiersFeature
@@ -36,11 +41,6 @@ from sprawl.partitions.throttle import LeaderThrottle, ReplicationThrottle
 from sprawl.partitions.topic_traffic import TrafficByTopic
 from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.pending.read_scheduler import ReadScheduler
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.cluster_control import HeartbeatTimes
-from sprawl.quorum.features import DISKLESS, REGISTERED
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC
-from sprawl.quorum.lifecycle import BrokerLifecycle
 from sprawl.routing.router import Congestion, NearestReplica, Router
 from sprawl.storage.cleaner import Cleaner, CleanerSettings
 from sprawl.storage.log_retention import RetentionLimits

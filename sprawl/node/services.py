@@ -42,7 +42,7 @@ from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 
 if TYPE_CHECKING:
-    from sprawl.quorum.bootstrap import Bootstrap
+    from sprawl.raft.bootstrap import Bootstrap
 
 UNAUTHENTICATED: Final = frozenset(key for key, declared in APIS.items() if declared.callers is Callers.UNAUTHENTICATED)
 

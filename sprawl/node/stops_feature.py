@@ -1,6 +1,6 @@
 """Tells probes and `sprawl prepare-stop` whether this node's host may stop, and lets the host leave for good.
 
-`quorum/stops.py` and `quorum/departures.py` decide. Nothing is computed until a probe asks or a broker departs.
+`controller/stops.py` and `controller/departures.py` decide. Nothing is computed until a probe asks or a broker departs.
 """
 
 from __future__ import annotations
@@ -12,11 +12,12 @@ from collections.abc import Coroutine, Mapping
 from typing import Any, Final
 
 from sprawl.contract.nodes import DEPART, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
+from sprawl.controller import departures
+from sprawl.controller.elections import leadership_rules
+from sprawl.controller.stops import ReplicaCensus, StopJudge
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.quorum import departures
-from sprawl.quorum.stops import ReplicaCensus, StopJudge
 from sprawl.runtime.turns import finish_in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
@@ -96,7 +97,7 @@ class StopsFeature(NodeFeature):
         async with self._counting:
             image = self._node.image()
             if self._counted is None or self._counted.image is not image:
-                rules = self._node.settings.leadership_rules(image)
+                rules = leadership_rules(self._node.settings, image)
                 self._counted = await finish_in_turns(ReplicaCensus(image).count(rules))
             return self._counted
 

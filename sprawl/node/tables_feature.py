@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
 from sprawl.contract.nodes import COMMIT_TABLE
 from sprawl.contract.topics import OneTopic
+from sprawl.metadata.image import ConfigKind
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
-from sprawl.quorum.image import ConfigKind
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
 from sprawl.security.access import Requester

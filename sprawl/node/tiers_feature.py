@@ -10,10 +10,10 @@ from uuid import UUID
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.loads import BACKUP, NodeBackup
 from sprawl.internal_topics.keyed_log import KeyedLog
+from sprawl.metadata.image import TIER_TOPIC
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.partitions.manager import PartitionManager
-from sprawl.quorum.image import TIER_TOPIC
 from sprawl.routing.router import Router
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.tables.unwritten_records import UnwrittenRecords

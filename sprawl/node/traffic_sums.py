@@ -14,7 +14,7 @@ from typing import Final
 
 from sprawl.calls.node_calls import NodeCalls
 from sprawl.contract.loads import KEPT_TRAFFIC, TRAFFIC, TrafficQuery
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.history import Counts
 from sprawl.runtime import Clock
 from sprawl.security.access import Requester

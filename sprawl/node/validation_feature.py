@@ -13,11 +13,11 @@ from sprawl.config.topics import TopicConfig
 from sprawl.config.validation import SchemaRule
 from sprawl.contract.topic_activity import SCHEMA_REFUSALS, NodeSchemaRefusal
 from sprawl.contract.topics import OneTopic
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import Operation, Requester, check_access, topic
 from sprawl.validation.produced_batch import ProducedBatch

@@ -15,6 +15,7 @@ from msgspec import UNSET, structs
 
 from sprawl.contract.brokers import BrokerDescription, BrokerDirectory
 from sprawl.contract.partitions import ListedPartition
+from sprawl.controller.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl.operations import drain_obstacles
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import alter_settings, describe_settings
@@ -26,7 +27,6 @@ from sprawl.operations.listings import WEIGHT, active_brokers, list_brokers, reg
 from sprawl.operations.machines import known_machines
 from sprawl.operations.partitions import moves, row_of
 from sprawl.operations.topics import kept_topics
-from sprawl.quorum.brokers import RAMP, RAMP_STEP_PERCENT
 from sprawl_protocol.messages import (
     DescribeClusterBroker,
     UnregisterBrokerRequest,

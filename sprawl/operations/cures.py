@@ -14,6 +14,7 @@ from typing import Final
 from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.contract.cures import Cure, CuredPartition, CureKind, CurePlan
+from sprawl.metadata.mirrors import follows_retention
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, own_settings, settings_of
 from sprawl.operations.disks import disks_of
@@ -22,7 +23,6 @@ from sprawl.operations.groups import SHARE, GroupMembers, committed, existing_gr
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
 from sprawl.operations.seeking import seek
 from sprawl.operations.skipping import STOP_FIRST
-from sprawl.quorum.mirrors import follows_retention
 
 _LOOK_SECONDS: Final = 0.5
 

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 from uuid import UUID
 
+from sprawl.metadata.image import is_own_topic
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
-from sprawl.quorum.image import is_own_topic
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages.metadata import (
     Cursor,

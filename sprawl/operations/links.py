@@ -28,8 +28,8 @@ from sprawl.contract.links import (
     VerificationReport,
     WrittenBackTopic,
 )
+from sprawl.metadata.mirrors import STOPS_OF_OLDER_NODES, MirrorState
 from sprawl.operations.link_advice import LinkSituation, concerned_topics, first_of, next_step, stopping
-from sprawl.quorum.mirrors import STOPS_OF_OLDER_NODES, MirrorState
 from sprawl.runtime.durations import duration_text
 
 

@@ -15,9 +15,9 @@ from msgspec import structs
 from sprawl.contract.brokers import ActiveBroker, BrokerRow, BrokerStatus, ClusterDescription, ListedBroker
 from sprawl.contract.groups import GroupRow
 from sprawl.contract.topics import ListedTopic
+from sprawl.metadata.image import is_own_topic
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError, must_succeed
 from sprawl.operations.layout import Placed, layout, led_by, replicas_on
-from sprawl.quorum.image import is_own_topic
 from sprawl_protocol.messages.configs import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 from sprawl_protocol.messages.groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
 from sprawl_protocol.messages.metadata import (

@@ -6,11 +6,11 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from sprawl.contract.brokers import BrokerRow, ListedBroker
+from sprawl.metadata.machines import BrokerMachine, machine_key
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import KINDS
 from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, ClusterRefusedError, must_succeed
 from sprawl.operations.listings import list_broker_versions, list_brokers
-from sprawl.quorum.machines import BrokerMachine, machine_key
 from sprawl_protocol.messages import DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResponse
 
 

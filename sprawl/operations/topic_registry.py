@@ -9,13 +9,13 @@ from contextlib import aclosing
 from typing import Final
 
 from sprawl.contract.schemas import RestRequest
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import DEFAULT, KINDS
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.offsets import leaders_of
 from sprawl.operations.record_reading import Reader, StartPosition, begins
 from sprawl.operations.record_schemas import RecordSchemas
-from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.registry.rest import RegistryApi
 from sprawl.registry.service import RegistryCaller
 from sprawl.registry.state import RegistryState

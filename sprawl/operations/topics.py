@@ -8,13 +8,13 @@ from typing import Any, Final
 
 from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
+from sprawl.metadata.deleted_topics import why_kind_is_not_kept
+from sprawl.metadata.image import INTERNAL_TOPICS
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import setting_of, settings_of
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
-from sprawl.quorum.deleted_topics import why_kind_is_not_kept
-from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import NamedTuple
 from uuid import UUID
 
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 
 _LARGEST_EPOCH = 2**31 - 1

@@ -16,13 +16,13 @@ from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.insync import NO_ROOM
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import NO_LEADER, Replica
 from sprawl.partitions.throttle import ReplicationThrottle
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.log import Log

@@ -11,8 +11,8 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final, Generic, TypeVar
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl_protocol.errors import ErrorCode

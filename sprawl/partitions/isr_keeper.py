@@ -17,10 +17,10 @@ from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.controller.slow_disks import stepped_aside
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.insync import JOIN_SECONDS
 from sprawl.partitions.replica import Replica
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.slow_disks import stepped_aside
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError

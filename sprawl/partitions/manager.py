@@ -17,13 +17,13 @@ from typing import Final, Protocol, TypeVar
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.deleted_topics import find_kept
+from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.partitions.fetcher import ReplicaFetchers
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
 from sprawl.partitions.waiting import Commit
-from sprawl.quorum.deleted_topics import find_kept
-from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime import Clock
 from sprawl.runtime.interface import is_out_of_files
 from sprawl.runtime.pauses import set_within

@@ -11,13 +11,13 @@ from __future__ import annotations
 from typing import NoReturn
 
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.image import PartitionImage
 from sprawl.partitions.reader_notes import ReaderNotes
 from sprawl.partitions.rejected_batches import RejectedBatches
 from sprawl.partitions.replica import Replica
 from sprawl.partitions.transaction_verification import Verifications
 from sprawl.partitions.unified_log import RemoteLog, UnifiedLog
 from sprawl.partitions.waiting import Appended
-from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Clock
 from sprawl.storage.producer_state import Batch, Producer
 from sprawl.storage.reading import LogPart, LogRead

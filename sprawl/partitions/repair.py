@@ -19,10 +19,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iter
 from typing import Final
 from uuid import UUID
 
+from sprawl.metadata.image import LOST, OFFLINE, TopicIdPartition
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import NO_LEADER
 from sprawl.partitions.replica_reader import ReplicaReader
-from sprawl.quorum.image import LOST, OFFLINE, TopicIdPartition
 from sprawl.runtime.pauses import set_within
 from sprawl.storage.log import Log
 from sprawl.storage.reading import CutError
@@ -123,7 +123,7 @@ class DirectoryReports:
     """Tells the controller which replicas of this node it can count on (AssignReplicasToDirs, KIP-858).
 
     Each replica of this node is in one of three states: it is damaged (LOST), its log does not open (OFFLINE), or it is
-    in the node's directory. `quorum/isr_changes.py` decides what follows from that.
+    in the node's directory. `controller/isr_changes.py` decides what follows from that.
     """
 
     def __init__(

@@ -26,13 +26,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.config.topics import Durability
+from sprawl.controller.elections import HANDED_OVER_SECONDS
+from sprawl.metadata.image import PartitionImage
+from sprawl.metadata.mirrors import refuse_producer
 from sprawl.partitions.insync import NO_ROOM, FollowerState, InSync, LatestFetch
 from sprawl.partitions.unified_log import Beginning
 from sprawl.partitions.waiting import Commit, WaitingRoom
 from sprawl.partitions.watchers import Watchers
-from sprawl.quorum.elections import HANDED_OVER_SECONDS
-from sprawl.quorum.image import PartitionImage
-from sprawl.quorum.mirrors import refuse_producer
 from sprawl.runtime import Clock
 from sprawl.storage.log import Log, LogEvents
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -10,8 +10,8 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.partition import READ_COMMITTED, Partition
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Buffer
 from sprawl.storage.reading import LogRead
 from sprawl.wire.client import ClientError

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from uuid import UUID
 
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.metrics import OTHER
 
 

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import Final, Generic, TypeVar
 
 from sprawl.config.quotas import usual_address
-from sprawl.quorum.security_changes import CLIENT_ID, IP, USER, QuotaKey
-from sprawl.quorum.security_image import QuotaEntity
+from sprawl.controller.security_changes import CLIENT_ID, IP, USER, QuotaKey
+from sprawl.metadata.security_image import QuotaEntity
 from sprawl.quotas.rates import TokenBucket, WindowedRate, Windows
 from sprawl.runtime import Clock
 from sprawl.wire.dispatch import RequestContext

@@ -22,8 +22,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, Generic, TypeVar
 
 from sprawl.contract.client_facts import ClientFactKind
+from sprawl.controller.security_changes import QuotaKey
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.runtime import Clock

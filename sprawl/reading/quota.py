@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode

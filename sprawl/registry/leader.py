@@ -18,10 +18,10 @@ from sprawl import __version__
 from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
-from sprawl.quorum.cluster_state import schema_id_floor
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.mirrors import LINK
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.cluster_state import schema_id_floor
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.mirrors import LINK
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.registry.rest import RegistryApi, RestAnswer, is_quick
 from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import parse_stored, read_batch

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.contract.schemas import ASK_REGISTRY, RestRequest, RestResponse
 from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.quorum.image import SCHEMAS_TOPIC
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.registry.audited_changes import NoteAct, audit_change
 from sprawl.routing.router import Router
 from sprawl.runtime.late_imports import import_in_thread

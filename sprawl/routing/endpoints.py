@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
 
-from sprawl.quorum.image import BrokerImage, MetadataImage
+from sprawl.metadata.image import BrokerImage, MetadataImage
 from sprawl.routing.isolation import Isolation
 from sprawl.wire.dispatch import RequestContext
 

@@ -19,8 +19,8 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 from uuid import UUID
 
-from sprawl.quorum.image import TopicIdPartition, TopicImage
-from sprawl.quorum.records import NO_LEADER
+from sprawl.metadata.image import TopicIdPartition, TopicImage
+from sprawl.metadata.records import NO_LEADER
 from sprawl.wire.dispatch import Handler, Hangup, Outcome, RequestContext
 from sprawl_protocol.message import Request, Response
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.routing.endpoints import Endpoints, Routes
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ErrorCode

@@ -12,9 +12,9 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.gossip.digest import Digest
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _METADATA_SECONDS: Final = 0.2

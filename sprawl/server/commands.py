@@ -24,7 +24,7 @@ from sprawl.config.ignored_settings import inert_definitions
 from sprawl.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.config.members import members_of
 from sprawl.config.pitfalls import pitfalls
-from sprawl.quorum.features import initial_levels
+from sprawl.metadata.features import initial_levels
 from sprawl.runtime.build import IS_COMPILED
 from sprawl.server import health_check
 from sprawl.server.data_directory import (

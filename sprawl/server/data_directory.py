@@ -27,8 +27,8 @@ from sprawl.config.identity import (
     secret_in,
 )
 from sprawl.config.members import directory_of, with_first_id
-from sprawl.quorum.features import INITIAL_KEY
-from sprawl.quorum.node_ids import first_of_block
+from sprawl.controller.node_ids import first_of_block
+from sprawl.metadata.features import INITIAL_KEY
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 

@@ -10,11 +10,11 @@ from contextlib import closing, suppress
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, secret_in
+from sprawl.controller.survivors import PartitionFate, SurvivingPartition
+from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.image import TIER_TOPIC
+from sprawl.metadata.voters import Address, ReplicaKey
 from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
-from sprawl.quorum.cluster_state import STATE_TOPICS
-from sprawl.quorum.image import TIER_TOPIC
-from sprawl.quorum.survivors import PartitionFate, SurvivingPartition
-from sprawl.quorum.voters import Address, ReplicaKey
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import directories_of_machine, private_files

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from sprawl.config.listeners import address, is_loopback
+from sprawl.metadata.addresses import host_label, http_url, peer_address
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.listeners import WILDCARDS
-from sprawl.quorum.addresses import host_label, http_url, peer_address
-from sprawl.quorum.image import MetadataImage
 from sprawl.reporting.http import HttpPage
 
 

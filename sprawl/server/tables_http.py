@@ -13,8 +13,8 @@ from urllib.parse import parse_qsl
 from sprawl.api.problems import Problem
 from sprawl.config.tables import has_table
 from sprawl.extras import install_advice
+from sprawl.metadata.image import ConfigKind
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import ConfigKind
 from sprawl.registry.service import RegistryCaller
 from sprawl.reporting.http import HttpPage, HttpRequest
 from sprawl.security.access import Operation, Principal, Requester, topic

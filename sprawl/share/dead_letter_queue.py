@@ -17,11 +17,11 @@ from sprawl.client.topic_client import TopicClient
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.config.topics import TopicConfig
+from sprawl.controller.topic_changes import DEFAULT
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.topic_changes import DEFAULT
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget, detached
 from sprawl.runtime.turns import InThread, without_thread

@@ -7,8 +7,8 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from sprawl.quorum.features import DEAD_LETTERS_SINCE, SHARE_VERSION, check_share_groups, has_share_groups
-from sprawl.quorum.image import ConfigKind, MetadataImage
+from sprawl.metadata.features import DEAD_LETTERS_SINCE, SHARE_VERSION, check_share_groups, has_share_groups
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock

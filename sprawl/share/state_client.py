@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from typing import Any, Final, Protocol, TypeVar
 from uuid import UUID
 
-from sprawl.quorum.image import TopicIdPartition
-from sprawl.quorum.voters import NOBODY
+from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.voters import NOBODY
 from sprawl.share.partition_state import PartitionState, SharePartitionKey, StateUpdate, batches_of, structs_of
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

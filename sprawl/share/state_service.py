@@ -19,8 +19,8 @@ from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.coordinators.shard import in_chunks
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue
-from sprawl.quorum.deleted_topics import is_live_or_kept
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.deleted_topics import is_live_or_kept
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.share.partition_state import (
     UNKNOWN_OFFSET,

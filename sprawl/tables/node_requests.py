@@ -10,9 +10,9 @@ from sprawl.client.topic_client import Leader
 from sprawl.config.tables import has_table
 from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import READ_COMMITTED
-from sprawl.quorum.image import ConfigKind, MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:

@@ -15,8 +15,8 @@ from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

@@ -15,8 +15,8 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.config.tables import TABLES_FILE
+from sprawl.metadata.image import MetadataImage
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 

@@ -10,7 +10,7 @@ from asyncio.tasks import sleep
 from typing import Final
 from uuid import UUID
 
-from sprawl.quorum.image import TopicImage
+from sprawl.metadata.image import TopicImage
 from sprawl.storage.log import Log
 from sprawl.tables.node_requests import GROUP, NodeRequests, topics_with_tables
 from sprawl.wire.client import ClientError

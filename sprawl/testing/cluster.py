@@ -21,8 +21,8 @@ from uuid import UUID
 from sprawl.client.topic_client import LED_ELSEWHERE
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import new_secret
-from sprawl.quorum.image import SCHEMAS_TOPIC
-from sprawl.quorum.voter_changes import wanted_size
+from sprawl.controller.voter_changes import wanted_size
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.runtime.real import RealRuntime
 from sprawl.server.data_directory import prepare, read_secret
 from sprawl.testing.control import ClusterError, ClusterView, Control, NotReadyError, PartitionView, RefusedError

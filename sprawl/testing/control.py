@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from uuid import UUID
 
 from sprawl.client.topic_client import Leader, check
-from sprawl.quorum.image import METADATA_TOPIC
+from sprawl.metadata.image import METADATA_TOPIC
 from sprawl.runtime import Runtime
 from sprawl.testing.faults import CONTROL
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError

@@ -29,10 +29,10 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.cluster_state import STATE_TOPICS
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime.pauses import pause_after
 from sprawl.runtime.tasks import cancel_all, side_by_side
 from sprawl.runtime.turns import in_turns

@@ -8,7 +8,7 @@ The backup has sections. Each is an object of its own, with one writer:
     backup/<cluster id>/groups-<n>.json  the leader of `__consumer_offsets`-n: its groups' records, as they lie there
     backup/<cluster id>/schemas.json     the leader of `_schemas`: its committed batches
 
-`quorum/cluster_state.py` lists the state that these sections must have.
+`metadata/cluster_state.py` lists the state that these sections must have.
 
 A section has two lines of JSON: a heading with format, cluster and a checksum over all of it, and the body. Pure.
 """
@@ -24,9 +24,9 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import MALFORMED_JSON
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.segments import TierSegment
 
 BACKUP: Final = "backup/"

@@ -16,9 +16,9 @@ from typing import Final, NamedTuple
 from uuid import UUID
 
 from sprawl.contract.loads import NodeBackup
+from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.cluster_state import STATE_TOPICS
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.tiers.catalogs import Catalogs

@@ -12,12 +12,12 @@ from typing import Any, Final, TypeVar
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
 from sprawl.objects.probe import read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
-from sprawl.quorum.cluster_state import STATE_TOPICS
-from sprawl.quorum.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import NotFound
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.tiers.backup import TIER, section_key
 from sprawl.tiers.topic import TierTopic

@@ -21,16 +21,16 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.controller.wanted_replicas import former_replicas_of
+from sprawl.metadata.cluster_state import RESTORED_SETTINGS, lost_names, schema_id_floor, verbatim_records
+from sprawl.metadata.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
+from sprawl.metadata.records import encode
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.probe import read_marker
 from sprawl.objects.streaming import list_all
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.cluster_state import RESTORED_SETTINGS, lost_names, schema_id_floor, verbatim_records
-from sprawl.quorum.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.records import encode
-from sprawl.quorum.wanted_replicas import former_replicas_of
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.tiers.backup import (
     BACKUP,
     CLUSTER,

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences
 from sprawl.tiers.catalogs import Catalogs

@@ -11,7 +11,7 @@ import logging
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.records import TOPIC_IS_GONE, TierRecord
 from sprawl.tiers.snapshot import CatalogPart

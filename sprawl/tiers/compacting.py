@@ -28,11 +28,11 @@ from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.objects.uploading import take
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Buffer, Runtime
 from sprawl.storage.cleaner import CleanerSettings, compacted, learn_keys, must_stay
 from sprawl.storage.compaction import Compactor, KeyMap, Rules

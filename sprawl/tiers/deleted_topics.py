@@ -15,9 +15,9 @@ from collections.abc import Callable
 from typing import Final
 from uuid import UUID
 
+from sprawl.metadata.deleted_topics import is_live_or_kept
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.objects.errors import StoreError, StoreUnavailable
-from sprawl.quorum.deleted_topics import is_live_or_kept
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.orphaned_objects import OrphanedObjects

@@ -16,10 +16,10 @@ from typing import Any, Final, TypeVar
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.cache import ChunkCache, Name

@@ -16,8 +16,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.fetching import TierFetching

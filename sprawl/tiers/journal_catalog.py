@@ -12,8 +12,8 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.diskless.catalog import LeaderReplaced, PartitionStanding
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.unified_log import Beginning
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.storage.producers import ProducerStates
 from sprawl.tiers.catalogs import Catalogs

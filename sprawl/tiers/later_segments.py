@@ -18,10 +18,10 @@ from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest, Origin

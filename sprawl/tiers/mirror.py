@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import count
 
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.segments import epochs_of

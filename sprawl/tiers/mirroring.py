@@ -14,11 +14,11 @@ from asyncio.tasks import sleep
 from collections.abc import AsyncIterator
 from typing import Final
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all, stream
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime.pauses import pause_after
 from sprawl.storage.walking import Pace
 from sprawl.tiers.bucket import TierBucket

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from sprawl.quorum.image import TIER_TOPIC, TopicIdPartition
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import TIER_TOPIC, TopicIdPartition
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.topic import TierTopic, partition_of

@@ -16,10 +16,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import StoreError
 from sprawl.partitions.unified_log import Beginning
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import FilePart
 from sprawl.storage.large_batches import Located, first_record
 from sprawl.storage.producers import ProducerStates

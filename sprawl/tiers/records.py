@@ -12,8 +12,8 @@ from enum import Enum
 from typing import Any, Final, Self
 from uuid import UUID
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import MALFORMED_JSON
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.tiers.segments import TierSegment
 

@@ -12,9 +12,9 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.diskless.tails import LeftRecords, find_left_records
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import BackedTopic
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.later_segments import find_later_segments

@@ -21,7 +21,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.diskless.tails import LeftRecords
-from sprawl.quorum.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
+from sprawl.metadata.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.records import RecordKind, TierRecord

@@ -12,10 +12,10 @@ from dataclasses import replace
 from uuid import UUID
 
 from sprawl.diskless.objects import start_key
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl.tiers.backup import (
     CLUSTER,
     GROUPS,

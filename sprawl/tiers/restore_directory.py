@@ -16,10 +16,11 @@ from uuid import UUID
 
 from sprawl.config.identity import SECRET_FILE, Identity, establish, new_secret, open_kept_twice
 from sprawl.config.topics import Durability, TopicConfig
+from sprawl.controller.wanted_replicas import Shortage, WantedReplicas
 from sprawl.diskless.tail_copy import write_now
-from sprawl.quorum.cluster_state import floor_record
-from sprawl.quorum.delta import apply
-from sprawl.quorum.image import (
+from sprawl.metadata.cluster_state import floor_record
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
@@ -31,16 +32,15 @@ from sprawl.quorum.image import (
     TopicIdPartition,
     TopicImage,
 )
-from sprawl.quorum.metadata_log import MetadataLog
-from sprawl.quorum.records import (
+from sprawl.metadata.records import (
     ConfigRecord,
     MetadataRecord,
     ProducerIdsRecord,
     TopicRecord,
 )
-from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
-from sprawl.quorum.voters import ReplicaKey, Voters
-from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas
+from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
+from sprawl.metadata.voters import ReplicaKey, Voters
+from sprawl.raft.metadata_log import MetadataLog
 from sprawl.runtime import Runtime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, logs_to_restore

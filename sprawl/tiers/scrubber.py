@@ -15,8 +15,8 @@ from typing import Final
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.storage.walking import Pace
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState

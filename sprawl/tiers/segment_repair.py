@@ -18,10 +18,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final, Protocol
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Buffer
 from sprawl.runtime.pauses import pause_after
 from sprawl.storage.reading import LogRead

@@ -18,10 +18,12 @@ from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
 from sprawl.contract.loads import NodeBackup
 from sprawl.contract.topics import StoreUse
+from sprawl.controller.lifecycle import BrokerLifecycle
 from sprawl.diskless.partitions import BrokerStanding, DisklessPartitions, JournalNames
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.keyed_log import KeyedLog
+from sprawl.metadata.image import ConfigKind, TopicIdPartition
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store
@@ -30,8 +32,6 @@ from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica_reader import ReplicaReader
-from sprawl.quorum.image import ConfigKind, TopicIdPartition
-from sprawl.quorum.lifecycle import BrokerLifecycle
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings
 from sprawl.storage.log import Log

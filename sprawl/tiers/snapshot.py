@@ -13,8 +13,8 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any, Final, Self
 from uuid import UUID
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import MALFORMED_JSON
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.tiers.catalog import NO_JOURNAL, Catalog, Entry, JournalTail, SegmentState
 from sprawl.tiers.segments import TierSegment
 

@@ -20,7 +20,7 @@ from crc32c import crc32c
 
 from sprawl.client.topic_client import LATEST, TopicClient
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
-from sprawl.quorum.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.metadata.image import TIER_TOPIC, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.runtime.tasks import cancel_all
 from sprawl.storage.log import Log
 from sprawl.tiers.catalog import Catalog

@@ -18,8 +18,8 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Buffer
 from sprawl.storage.log_reader import ClosedPart
 from sprawl.storage.transactions import AbortedBatches

@@ -19,10 +19,10 @@ from sprawl.contract.diagnosis import Level, Subject
 from sprawl.contract.fields import with_fields
 from sprawl.contract.loads import OVERDUE_FACTOR
 from sprawl.contract.tiers import TierFinding, Trouble
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Runtime
 from sprawl.runtime.durations import duration_text
 from sprawl.tiers.backup import BACKUP, BackedPartition, Completeness

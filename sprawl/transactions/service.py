@@ -14,7 +14,7 @@ from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import AskLeader, MarkerSender

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterable
 from typing import Final
 from uuid import UUID
 
-from sprawl.quorum.features import without_undelete
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.features import without_undelete
+from sprawl.metadata.image import MetadataImage
 from sprawl.transactions.metadata import TransactionPartition
 from sprawl_protocol.primitives import NO_ID
 

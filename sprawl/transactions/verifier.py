@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Final
 from uuid import UUID
 
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.voters import NOBODY
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.voters import NOBODY
 from sprawl.transactions.metadata import TransactionPartition, indexes_by_topic
 from sprawl.transactions.node_batches import NodeBatches
 from sprawl.transactions.topic_ids import wire_names

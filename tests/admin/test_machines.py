@@ -22,6 +22,7 @@ from sprawl.contract.diagnosis import (
     Subject,
     SubjectType,
 )
+from sprawl.metadata.machines import BrokerMachine
 from sprawl.operations.doctor.brokers import BROKER_DOWN
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.facts import Facts, VoterLag
@@ -31,7 +32,6 @@ from sprawl.operations.doctor.outages import Outages
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE
 from sprawl.operations.machines import machine_names
 from sprawl.operations.partitions import set_replicas
-from sprawl.quorum.machines import BrokerMachine
 from sprawl.testing import Cluster
 from sprawl.testing.settings import members
 from tests.admin.test_doctor import WELL, placed

@@ -12,7 +12,7 @@ import pytest
 from sprawl.handlers.configs import ConfigHandlers
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.log_dirs import AllLogDirs, LogDirOwners
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from sprawl.contract.topics import NewTopic
+from sprawl.metadata.image import ConfigKind
 from sprawl.operations.groups import share_offsets
 from sprawl.operations.seeking import seek
 from sprawl.operations.topics import create_topic, plan_purge, purge_topics, undo_notes
-from sprawl.quorum.image import ConfigKind
 from tests.api.asked import RESTRICTED, asked
 from tests.api.test_undo import SessionWithApi
 

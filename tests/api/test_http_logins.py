@@ -14,7 +14,7 @@ from sprawl.api.http_logins import IDLE_MS, LIFETIME_MS, HttpLogins, HttpSession
 from sprawl.api.problems import Problem
 from sprawl.config.access import ListenerLogins
 from sprawl.config.broker import BrokerConfig
-from sprawl.quorum.security_image import SecurityImage
+from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, Principal

@@ -18,7 +18,7 @@ from sprawl.api.problems import Problem
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.contract.access import ProviderAnswer
-from sprawl.quorum.security_image import SecurityImage
+from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import UNKNOWN_GROUPS, Operation, Principal, ResourceType

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.security_changes import QuotaKey
 from tests.api.asked import asked
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from sprawl.calls.node_calls import CallUser
 from sprawl.contract.topics import GROW_TOPICS, GrowthOrder
-from sprawl.quorum.wanted_replicas import all_wanted
+from sprawl.controller.wanted_replicas import all_wanted
 from sprawl.security.access import Principal
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.api.asked import RESTRICTED, asked

@@ -9,12 +9,12 @@ from msgspec import convert
 
 from sprawl.admin.session import Session, Target
 from sprawl.contract.topics import NewTopic
+from sprawl.metadata.image import ConfigKind
 from sprawl.operations.errors import NOT_FOUND, PARTIAL, ClusterRefusedError
 from sprawl.operations.groups import committed, delete_groups
 from sprawl.operations.offsets import LATEST
 from sprawl.operations.seeking import Aim, plan_seek, seek, targets, undo_seek
 from sprawl.operations.topics import create_topic, delete_topics, plan_delete, plan_purge, trim
-from sprawl.quorum.image import ConfigKind
 from sprawl_protocol.errors import ErrorCode
 from tests.api.asked import Asked, asked
 

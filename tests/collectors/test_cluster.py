@@ -7,7 +7,7 @@ from typing import Any, cast
 from uuid import UUID
 
 from sprawl.collectors.cluster import ClusterMetrics
-from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.reporting.metrics import Registry
 
 

@@ -9,7 +9,7 @@ import numpy as np
 from sprawl.collectors.forecast import HOTTEST, ExpectedLoadMetrics
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.reporting.metrics import Registry
 
 ORDERS, GONE = UUID(int=1), UUID(int=2)

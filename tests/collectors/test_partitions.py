@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.collectors.partitions import PartitionMetrics
 from sprawl.collectors.tiers import TierMetrics
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime.turns import TURN, finish, finish_in_turns
 from sprawl.tiers.counters import TierCounters

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from sprawl.collectors.traffic import QuotaMetrics
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.quotas.rates import Windows
 from sprawl.reporting.metrics import Registry

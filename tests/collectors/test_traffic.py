@@ -14,8 +14,8 @@ import pytest
 
 from sprawl.collectors.traffic import SAMPLED, Traffic
 from sprawl.handlers.fetch import FetchHandlers
+from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.quorum.image import MetadataImage, TopicImage
 from sprawl.reporting.metrics import OTHER, Registry
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.security.peers import PeerIdentity

@@ -8,8 +8,8 @@ import pytest
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
-from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl_protocol.errors import ApiError
 
 _REACHING_OUT = re.compile(r"\.(command|class|class\.name|url|urls|file|location|dir|dirs|jaas\.config)$")

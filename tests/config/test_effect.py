@@ -111,9 +111,9 @@ READ_THROUGH = {
 DECIDED_ON_SETTING = {"group.streams.assignors"}
 """Keys whose only values allowed today mean what happens anyway."""
 READ_BY_NAME = {
-    "sprawl.weight.ramp": "quorum/brokers.py",
+    "sprawl.weight.ramp": "controller/brokers.py",
     "sprawl.version": "operations/listings.py",
-    "sprawl.link.epochs": "quorum/mirrors.py",
+    "sprawl.link.epochs": "metadata/mirrors.py",
 }
 """Keys that are read by name from the metadata, and where that name stands."""
 TOPIC_DEFAULTS = {synonym.name for one in TOPIC_DEFINITIONS.values() for synonym in one.synonyms}

@@ -12,10 +12,10 @@ from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.ignored_settings import inert_definitions
 from sprawl.config.loading import Setting, check_file, load
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
-from sprawl.quorum.config_descriptions import describe_all_brokers, describe_broker
-from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
-from sprawl.quorum.settings import ClusterSettings
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
+from sprawl.controller.config_descriptions import describe_all_brokers, describe_broker
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.metadata.settings import ClusterSettings
 from sprawl.server.commands import app
 from sprawl_protocol.errors import ApiError
 

@@ -15,10 +15,10 @@ from sprawl.config.definitions import ConfigError
 from sprawl.diskless import stored_node
 from sprawl.diskless.sections import JournalSection
 from sprawl.diskless.tails import seal
+from sprawl.metadata.image import TIER_TOPIC
 from sprawl.objects.errors import StoreUnavailable
 from sprawl.objects.probe import MARKER, Marker
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import TIER_TOPIC
 from sprawl.tiers.topic import TierTopic
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.tiers.world import TieredWorld, tell

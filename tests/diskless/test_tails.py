@@ -12,8 +12,8 @@ from crc32c import crc32c
 from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart, key_of, seal_of, start_key
 from sprawl.diskless.tails import find_left_records, list_journals, parts_of, seal, sweep
 from sprawl.diskless.writer import raise_start
+from sprawl.metadata.image import BrokerImage
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import BrokerImage
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulated_runtime import Simulation

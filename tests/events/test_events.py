@@ -8,18 +8,18 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass, field
 from typing import Any, cast
 
+from sprawl.controller.brokers import fence, unfence
+from sprawl.controller.leadership import LeadershipRules
 from sprawl.events.event_log import WAITING_MOST, EventLog
-from sprawl.quorum.brokers import fence, unfence
-from sprawl.quorum.delta import apply
-from sprawl.quorum.history import Step
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.leadership import LeadershipRules
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.records import MetadataBatch, MetadataRecord
-from sprawl.quorum.voters import Voters
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.records import MetadataBatch, MetadataRecord
+from sprawl.metadata.voters import Voters
+from sprawl.raft.history import Step
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.wire.client import NotConnectedError
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.quorum.placed import at, placed, rules
+from tests.controller.placed import at, placed, rules
 from tools.simulated_runtime import Simulation
 
 

@@ -8,19 +8,19 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.controller import brokers, elections, isr_changes
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.elections import Reassignment
+from sprawl.controller.isr_changes import alter_partition
+from sprawl.controller.leadership import LeadershipRules
 from sprawl.events.metadata_events import MetadataEvent, events_of
-from sprawl.quorum import brokers, elections, isr_changes
-from sprawl.quorum.addresses import HOST_LABEL
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.delta import apply
-from sprawl.quorum.elections import Reassignment
-from sprawl.quorum.history import MetadataHistory, Step
-from sprawl.quorum.image import LOST, OFFLINE, ConfigKind, ListenerImage, MetadataImage
-from sprawl.quorum.isr_changes import alter_partition
-from sprawl.quorum.leadership import LeadershipRules
-from sprawl.quorum.records import ConfigRecord, MetadataBatch, MetadataRecord
-from sprawl.quorum.voters import ReplicaKey, Voters
-from tests.quorum.placed import TOPIC, at, directory, first, isr_change, placed, rules
+from sprawl.metadata.addresses import HOST_LABEL
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import LOST, OFFLINE, ConfigKind, ListenerImage, MetadataImage
+from sprawl.metadata.records import ConfigRecord, MetadataBatch, MetadataRecord
+from sprawl.metadata.voters import ReplicaKey, Voters
+from sprawl.raft.history import MetadataHistory, Step
+from tests.controller.placed import TOPIC, at, directory, first, isr_change, placed, rules
 
 
 def rules_of(_: object) -> LeadershipRules:

@@ -20,7 +20,7 @@ from sprawl.gossip.members import GossipMember, MemberChange, MemberEvent, State
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import LoginHandlers
 from sprawl.handlers.node_logins import NodeLogins
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.admission import ConnectionLimits

@@ -17,9 +17,9 @@ from sprawl.groups.service import expiry_of_offsets
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
 from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime import Runtime
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -12,7 +12,7 @@ from sprawl.groups.coordinator_shard import Committer
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.records import TOPIC
 from sprawl.groups.service import GroupService
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode

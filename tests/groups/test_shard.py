@@ -16,7 +16,7 @@ from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encod
 from sprawl.groups.requests import Instant, JoinRequest, StoredGroup, StoredMember, Strategy, Ticket
 from sprawl.groups.shard import Shard
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from tests.groups.settings import DEFAULTS
 
 NOW = Instant(0.0, 1_000)

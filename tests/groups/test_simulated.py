@@ -17,7 +17,7 @@ from sprawl.groups.records import TOPIC
 from sprawl.groups.requests import JoinRequest, Strategy, SyncRequest
 from sprawl.groups.service import GroupService
 from sprawl.internal_topics.keyed_log import KeyedLog
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.isolation import Isolation
 from sprawl.routing.router import Router
 from sprawl.storage.manager import LogManager, StorageSettings

@@ -20,8 +20,8 @@ from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.message import Request
 from tests import unguarded
+from tests.controller.world import Member, start
 from tests.handlers.wired import Denying, ask
-from tests.quorum.world import Member, start
 from tools.simulated_runtime import Simulation
 
 

@@ -11,10 +11,10 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.controller.security_changes import AclChanges
 from sprawl.handlers.acls import AclHandlers
-from sprawl.quorum.image import BrokerImage, MetadataImage
-from sprawl.quorum.security_changes import AclChanges
-from sprawl.quorum.security_image import SecurityImage
+from sprawl.metadata.image import BrokerImage, MetadataImage
+from sprawl.metadata.security_image import SecurityImage
 from sprawl.security.access import AllowAll, Operation, ResourceType
 from sprawl.security.acl import AclEntry, AclFilter, Pattern, Permission
 from sprawl_protocol.errors import ApiError, ErrorCode

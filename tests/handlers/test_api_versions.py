@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from sprawl.handlers.api_versions import ApiVersionsHandlers
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.services import APIS
-from sprawl.quorum.image import MetadataImage
 from sprawl.security.access import ANONYMOUS
 from sprawl.security.logins import ConnectionLogin
 from sprawl.security.peers import PeerIdentity

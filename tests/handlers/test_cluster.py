@@ -6,8 +6,8 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.image import ListenerImage
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.metadata.image import ListenerImage
 from sprawl.security.access import ANONYMOUS, Operation
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.api import ApiKey

@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.quorum.config_changes import ConfigOperation
-from sprawl.quorum.config_descriptions import ConfigSource
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.settings import ClusterSettings
+from sprawl.controller.config_changes import ConfigOperation
+from sprawl.controller.config_descriptions import ConfigSource
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.settings import ClusterSettings
 from sprawl.security.access import ANONYMOUS, Operation
 from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.api import ApiKey

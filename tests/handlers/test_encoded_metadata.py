@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.encoded_metadata import EncodedTopics
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import EVERYWHERE, NO_OPERATIONS_ASKED, NameSet, Scope
 from sprawl_protocol.messages import (
     MetadataRequest,

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any, cast
 
 from sprawl.handlers.forwarder import EnvelopeHandlers, opened, sealed
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.access import Principal
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.api import ApiKey

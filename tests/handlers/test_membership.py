@@ -9,8 +9,8 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.image import ListenerImage
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.metadata.image import ListenerImage
 from sprawl.security.access import Operation
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.errors import ErrorCode

@@ -9,12 +9,12 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.cluster_control import Heartbeat
+from sprawl.controller.topic_changes import DEFAULT, WantedTopic
 from sprawl.handlers.metadata import controller_for_clients
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.cluster_control import Heartbeat
-from sprawl.quorum.image import ListenerImage, MetadataImage
-from sprawl.quorum.records import PartitionChangeRecord
-from sprawl.quorum.topic_changes import DEFAULT, WantedTopic
+from sprawl.metadata.image import ListenerImage, MetadataImage
+from sprawl.metadata.records import PartitionChangeRecord
 from sprawl.routing.endpoints import AdvertisedAddress
 from sprawl.security.access import Operation
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.handlers.offsets import OffsetHandlers
 from sprawl.handlers.served_by import CommittedOffsets
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime import Clock
 from sprawl.security.access import Operation

@@ -7,10 +7,10 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.cluster_control import Heartbeat
-from sprawl.quorum.image import ListenerImage
-from sprawl.quorum.topic_changes import WantedTopic
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.cluster_control import Heartbeat
+from sprawl.controller.topic_changes import WantedTopic
+from sprawl.metadata.image import ListenerImage
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.leader_hints import LeaderHints
 from sprawl.security.access import ANONYMOUS

@@ -6,9 +6,9 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.quorum.brokers import BrokerRegistration
-from sprawl.quorum.cluster_control import Heartbeat
-from sprawl.quorum.image import ListenerImage
+from sprawl.controller.brokers import BrokerRegistration
+from sprawl.controller.cluster_control import Heartbeat
+from sprawl.metadata.image import ListenerImage
 from sprawl.security.access import Operation
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

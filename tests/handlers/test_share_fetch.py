@@ -13,9 +13,9 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.share_fetch import ShareFetchHandlers
+from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.partitions.partition import Partition
 from sprawl.pending.read_scheduler import ReadScheduler
-from sprawl.quorum.image import ConfigKind, MetadataImage
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.share.partition_state import PartitionState, SharePartitionKey

@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from sprawl.handlers.share_groups import ShareGroupHandlers
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.share.partition_state import SharePartitionKey, StateUpdate
 from sprawl.wire.dispatch import RequestContext

@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
+from sprawl.controller.topic_changes import WantedTopic
 from sprawl.handlers.streams_groups import StreamsGroupHandlers
-from sprawl.quorum.image import TopicImage
-from sprawl.quorum.topic_changes import WantedTopic
+from sprawl.metadata.image import TopicImage
 from sprawl.security.access import ANONYMOUS, AllowAll, Authorizer, Operation, Resource
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode

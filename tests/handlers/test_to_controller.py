@@ -10,9 +10,9 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.controller.controller_client import ControllerClient
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.served_by import ActiveController
-from sprawl.quorum.controller_client import ControllerClient
 from sprawl.routing.isolation import Isolation
 from sprawl.runtime.real.runtime import RealClock
 from sprawl.security.access import ANONYMOUS

@@ -9,7 +9,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.transactional_offsets import TransactionalOffsetHandlers
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.security.access import Operation
 from sprawl_protocol.errors import ApiError, ErrorCode

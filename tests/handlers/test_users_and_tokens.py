@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
+from sprawl.controller.security_changes import TokenLifetimes
 from sprawl.handlers.credentials import ScramUserHandlers, TokenHandlers
 from sprawl.handlers.forwarder import EnvelopeHandlers, sealed
 from sprawl.handlers.login import ScramCredentials, ScramExchange
-from sprawl.quorum.security_changes import TokenLifetimes
 from sprawl.security.access import ANONYMOUS, Operation, Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused
 from sprawl.security.scram import ScramMechanism, TokenPasswords, salted_password
@@ -34,8 +34,8 @@ from sprawl_protocol.messages import (
     TokenPrincipal,
     UserName,
 )
+from tests.controller.world import Member, start
 from tests.handlers.wired import Denying
-from tests.quorum.world import Member, start
 from tools.simulated_runtime import SimulatedRuntime, Simulation
 
 ALICE, BOB = Principal("User", "alice"), Principal("User", "bob")

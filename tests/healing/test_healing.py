@@ -7,19 +7,19 @@ from collections.abc import Iterable
 from dataclasses import replace
 from uuid import UUID
 
+from sprawl.controller import brokers, elections
+from sprawl.controller.brokers import RAMP, WEIGHT, weight_of
+from sprawl.controller.isr_changes import IsrChange, alter_partition
+from sprawl.controller.leadership import LeadershipRules
+from sprawl.controller.slow_disks import note_slow
+from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, all_wanted
 from sprawl.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetRamp
-from sprawl.quorum import brokers, elections
-from sprawl.quorum.addresses import HOST_LABEL, WEIGHT_LABEL
-from sprawl.quorum.brokers import RAMP, WEIGHT, weight_of
-from sprawl.quorum.delta import apply
-from sprawl.quorum.features import REGISTERED
-from sprawl.quorum.image import ConfigKind, ListenerImage, MetadataImage, Move
-from sprawl.quorum.isr_changes import IsrChange, alter_partition
-from sprawl.quorum.leadership import LeadershipRules
-from sprawl.quorum.records import ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord
-from sprawl.quorum.slow_disks import note_slow
-from sprawl.quorum.wanted_replicas import Shortage, WantedReplicas, all_wanted
-from tests.quorum.test_decisions import FIRST, IMAGE
+from sprawl.metadata.addresses import HOST_LABEL, WEIGHT_LABEL
+from sprawl.metadata.delta import apply
+from sprawl.metadata.features import REGISTERED
+from sprawl.metadata.image import ConfigKind, ListenerImage, MetadataImage, Move
+from sprawl.metadata.records import ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord
+from tests.controller.test_decisions import FIRST, IMAGE
 
 TOPIC = UUID(int=7)
 GRACE, STEP = 600.0, 60.0

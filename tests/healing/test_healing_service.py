@@ -6,9 +6,9 @@ from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
 
+from sprawl.controller.brokers import WEIGHT
 from sprawl.healing.healing import MovePartition
 from sprawl.healing.healing_service import HealingService
-from sprawl.quorum.brokers import WEIGHT
 from sprawl_protocol.messages import (
     DescribeLogDirsPartition,
     DescribeLogDirsRequest,

@@ -10,9 +10,9 @@ import pytest
 from sprawl.intelligence.balancer.balancer import Balancer, Proposal
 from sprawl.intelligence.balancer.move_journal import MOVED, OUTCOME, BalancerMove, MoveJournal, outcome_in_words
 from sprawl.intelligence.balancer.moves import HoldReason
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
+from tests.controller.placed import at, placed
 from tests.intelligence.test_survey import of, outlook
-from tests.quorum.placed import at, placed
 
 MINUTE = 60_000
 ALL_ON_1 = placed(*[at([1, 2, 3], 1, [1, 2, 3])] * 4)

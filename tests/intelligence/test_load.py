@@ -15,7 +15,7 @@ from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.load.meter import Carried, Span, TrafficMeter
 from sprawl.intelligence.load.present import Present
 from sprawl.intelligence.load.report import LoadReporter, pack, parse
-from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.runtime.turns import finish
 
 ORDERS, USERS = UUID(int=7), UUID(int=8)

@@ -11,7 +11,7 @@ import pytest
 from sprawl.intelligence.balancer.cluster import ClusterArrays, disk_move
 from sprawl.intelligence.balancer.move_journal import BalancerMove, make_move
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
-from sprawl.quorum.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NOBODY: Any = None

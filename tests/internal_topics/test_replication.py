@@ -8,12 +8,12 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.controller.brokers import WEIGHT
 from sprawl.healing.healing import MovePartition, SetMinInSync
 from sprawl.internal_topics.replication import MIN_IN_SYNC, fit_replicas, min_in_sync
+from sprawl.metadata.image import PartitionImage, TopicImage
+from sprawl.metadata.records import PartitionRecord, TopicRecord
 from sprawl.placement.dht import Candidate
-from sprawl.quorum.brokers import WEIGHT
-from sprawl.quorum.image import PartitionImage, TopicImage
-from sprawl.quorum.records import PartitionRecord, TopicRecord
 from tests.healing.test_healing import THREE, World, replace_fields
 
 OWN = UUID(int=9)

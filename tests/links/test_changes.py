@@ -9,22 +9,22 @@ from uuid import UUID
 import pytest
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.controller import config_changes
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
+from sprawl.controller.topic_changes import Ground, WantedTopic, create_topic
 from sprawl.links import changes, facts
 from sprawl.links.changes import SourceTopic
 from sprawl.links.producer_ids import first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings
-from sprawl.quorum import config_changes
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget
-from sprawl.quorum.delta import apply
-from sprawl.quorum.features import LINKS, UNIQUE_PRODUCERS_SINCE
-from sprawl.quorum.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState, check_may_grow
-from sprawl.quorum.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
-from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
-from sprawl.quorum.topic_changes import Ground, WantedTopic, create_topic
+from sprawl.metadata.delta import apply
+from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage
+from sprawl.metadata.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState, check_may_grow
+from sprawl.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
+from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import VotersRecord
-from tests.quorum.world import Spread
+from tests.controller.world import Spread
 
 SETTINGS = {"bootstrap.servers": "kafka-1:9092"}
 ORDERS = SourceTopic("orders", UUID(int=7), (0, 4), {"cleanup.policy": "compact", "retention.ms": "5"})

@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from sprawl.contract.link_findings import FindingKind
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol.errors import ApiError
 from tests.links.test_operators_simulated import NOW, Pair, tell

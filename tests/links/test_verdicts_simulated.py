@@ -9,8 +9,8 @@ import msgspec
 import pytest
 
 from sprawl.contract.link_findings import LinkVerification, MoveStep
+from sprawl.metadata.image import ConfigKind
 from sprawl.operations.links import obstacles_of
-from sprawl.quorum.image import ConfigKind
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.errors import ApiError

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from sprawl.contract.link_findings import FindingKind, LinkVerification
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.security.access import Operation, ResourceType
 from sprawl_protocol import messages
 from sprawl_protocol.messages import AclCreation, CreateAclsRequest

@@ -15,7 +15,7 @@ from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import survey
 from sprawl.links.watcher import LinkWatcher
-from sprawl.quorum.mirrors import LINK
+from sprawl.metadata.mirrors import LINK
 from sprawl.runtime.real import RealRuntime
 from sprawl.wire.client import UnsupportedError
 from sprawl_protocol.errors import ApiError, ErrorCode

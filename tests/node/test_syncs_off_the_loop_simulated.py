@@ -4,9 +4,9 @@ import asyncio
 import traceback
 from collections import Counter
 
+from sprawl.metadata.voters import state_in
 from sprawl.node.node import BrokerNode
-from sprawl.quorum.raft import Raft
-from sprawl.quorum.voters import state_in
+from sprawl.raft.raft import Raft
 from sprawl.storage.manager import LogManager
 from tools.simulate import write_ahead
 from tools.simulate.cluster import SimulatedCluster

@@ -6,9 +6,9 @@ from dataclasses import replace
 from pathlib import Path
 from uuid import UUID
 
+from sprawl.metadata.image import LOST, OFFLINE, TopicIdPartition
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.repair import DirectoryReports
-from sprawl.quorum.image import LOST, OFFLINE, TopicIdPartition
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     AssignReplicasToDirsRequest,

@@ -12,10 +12,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from sprawl.metadata.image import MetadataImage, PartitionImage
 from sprawl.partitions.insync import JOIN_SECONDS
 from sprawl.partitions.isr_keeper import IsrKeeper
 from sprawl.partitions.waiting import Commit
-from sprawl.quorum.image import MetadataImage, PartitionImage
 from sprawl.runtime.turns import TURN
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (

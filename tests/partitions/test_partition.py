@@ -12,11 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from sprawl.metadata.image import PartitionImage
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.partitions.watchers import FetchWait
-from sprawl.quorum.image import PartitionImage
 from sprawl.runtime.clock import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import Record, build_batch, read_header

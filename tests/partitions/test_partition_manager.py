@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ErrorCode
 from tests import unguarded
 from tests.storage.conftest import TOPIC_ID, Disk, config

@@ -2,7 +2,7 @@
 
 import pytest
 
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas, QuotaLimits
 from sprawl.quotas.rates import TokenBucket, WindowedRate, Windows
 

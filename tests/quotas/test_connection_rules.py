@@ -8,10 +8,10 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.quorum.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
-from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind, MetadataImage
-from sprawl.quorum.records import ConfigRecord
-from sprawl.quorum.security_changes import QuotaKey
+from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
+from sprawl.controller.security_changes import QuotaKey
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.metadata.records import ConfigRecord
 from sprawl.quotas.client_quotas import ClientQuotas, QuotaLimits
 from sprawl.quotas.connection_rules import ConnectionRules
 from sprawl.quotas.rates import Windows

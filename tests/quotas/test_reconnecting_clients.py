@@ -7,8 +7,8 @@ from typing import Any, cast
 
 import pytest
 
+from sprawl.controller.security_changes import QuotaKey
 from sprawl.partitions.fetch_sessions import FetchSessions
-from sprawl.quorum.security_changes import QuotaKey
 from sprawl.quotas.client_quotas import ClientQuotas
 from sprawl.quotas.rates import Windows
 from sprawl.quotas.request_throttle import RequestThrottle

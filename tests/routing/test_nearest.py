@@ -9,10 +9,10 @@ from typing import cast
 import pytest
 
 from sprawl.gossip.digest import Digest
+from sprawl.metadata.image import MetadataImage
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage
 from sprawl.routing.router import Congestion, NearestReplica
-from tests.quorum.placed import at, placed
+from tests.controller.placed import at, placed
 
 RACKS = {1: "a", 2: "b", 3: "b", 4: "a"}
 LEADER = 1

@@ -13,8 +13,8 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.partitions.manager import PartitionManager
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.routing.router import Router
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import RequestContext, answer_of

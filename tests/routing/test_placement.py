@@ -11,8 +11,8 @@ import pytest
 
 from sprawl.healing.healing import RingPlacement
 from sprawl_protocol.errors import ApiError, ErrorCode
-from tests.quorum.placed import at, placed
-from tests.quorum.test_slow_disks import with_slow
+from tests.controller.placed import at, placed
+from tests.controller.test_slow_disks import with_slow
 
 NEW = UUID(int=77)
 

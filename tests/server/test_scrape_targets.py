@@ -6,8 +6,8 @@ from urllib.request import urlopen
 
 import pytest
 
-from sprawl.quorum.addresses import HOST_LABEL, HTTP_LABEL
-from sprawl.quorum.image import ListenerImage
+from sprawl.metadata.addresses import HOST_LABEL, HTTP_LABEL
+from sprawl.metadata.image import ListenerImage
 from sprawl.server.scrape_targets import targets_page
 from sprawl.testing import Cluster
 

@@ -8,7 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.handlers.share_groups import ShareStateHandlers
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.security.peers import PeerIdentity
 from sprawl.share.settings import ShareStateSettings

@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
-from sprawl.quorum.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.share.dead_letter_queue import DeadLetterQueue, LetterOrigin, check_queue, letter_batches
 from sprawl.share.record_states import DeadLetterReason, DeadLetters
 from sprawl_protocol.errors import ApiError, ErrorCode

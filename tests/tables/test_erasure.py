@@ -10,9 +10,9 @@ from pyarrow import parquet
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.tables import check_table
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.features import REGISTERED, SUPPORTED, check_topic_settings
+from sprawl.metadata.image import BrokerImage
 from sprawl.objects.store import ObjectStore, Policy
-from sprawl.quorum.features import REGISTERED, SUPPORTED, check_topic_settings
-from sprawl.quorum.image import BrokerImage
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables import tombstones
 from sprawl.tables.conversion import DataFile, TableMode

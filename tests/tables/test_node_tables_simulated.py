@@ -10,9 +10,9 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.metadata.image import ConfigKind
 from sprawl.node.services import Services
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum.image import ConfigKind
 from sprawl.runtime import Runtime
 from sprawl.storage import batches_in_file
 from sprawl.tables import node_requests

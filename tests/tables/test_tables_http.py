@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.api.front import HttpFront
 from sprawl.api.problems import Problem
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import ANONYMOUS, Operation, Principal, Resource, topic
 from sprawl.server.tables_http import TablesHttp

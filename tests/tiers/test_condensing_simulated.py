@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from unittest import mock
 
+from sprawl.metadata.image import TIER_TOPIC
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TIER_TOPIC
 from sprawl.tiers.catalog import Catalog
 from tests.tiers.world import TieredWorld, tell
 

@@ -11,8 +11,8 @@ import pytest
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
+from sprawl.metadata.image import TIER_TOPIC, ConfigKind
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.quorum.image import TIER_TOPIC, ConfigKind
 from sprawl.tiers.backups import Backups
 from sprawl.tiers.segments import MANIFEST
 from sprawl.tiers.topic import home_of

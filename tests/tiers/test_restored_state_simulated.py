@@ -12,13 +12,13 @@ from uuid import UUID
 import pytest
 
 from sprawl.contract.schemas import RestRequest
+from sprawl.controller.topic_changes import WantedTopic
+from sprawl.metadata.cluster_state import CLUSTER_STATE, PROTECTION, STATE_TOPICS
+from sprawl.metadata.features import SHARE_VERSION, FeatureChange
+from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind
+from sprawl.metadata.records import ConfigRecord
+from sprawl.metadata.security_image import acl_record, quota_record, scram_record, token_record
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.quorum.cluster_state import CLUSTER_STATE, PROTECTION, STATE_TOPICS
-from sprawl.quorum.features import SHARE_VERSION, FeatureChange
-from sprawl.quorum.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind
-from sprawl.quorum.records import ConfigRecord
-from sprawl.quorum.security_image import acl_record, quota_record, scram_record, token_record
-from sprawl.quorum.topic_changes import WantedTopic
 from sprawl.security.access import ANONYMOUS, Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import DelegationToken, ScramCredential, ScramMechanism

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.quorum.image import TIER_TOPIC, TopicImage
+from sprawl.metadata.image import TIER_TOPIC, TopicImage
 from sprawl.security.access import AllowAll
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.topic import TierTopic

@@ -12,10 +12,10 @@ from typing import cast
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
+from sprawl.metadata.image import PartitionImage
 from sprawl.objects.store import ObjectStore
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.unified_log import Beginning
-from sprawl.quorum.image import PartitionImage
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.manager import LogManager, StorageSettings

@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import MarkerSender
 from sprawl.transactions.metadata import (

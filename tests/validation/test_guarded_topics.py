@@ -17,7 +17,7 @@ import pytest
 
 from sprawl.api.declarations import Caller
 from sprawl.contract.schemas import RestRequest
-from sprawl.quorum.topic_policy import check_validation
+from sprawl.controller.topic_policy import check_validation
 from sprawl.registry.service import OwnRegistry
 from sprawl.security.access import ANONYMOUS
 from sprawl.testing import Cluster

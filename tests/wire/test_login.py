@@ -13,7 +13,7 @@ import pytest
 from sprawl.config.access import ListenerLogins
 from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
 from sprawl.handlers.node_logins import NodeLogins
-from sprawl.quorum.security_image import NO_SECURITY
+from sprawl.metadata.security_image import NO_SECURITY
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import GOSSIP_MECHANISM, MECHANISM, PeerIdentity

@@ -14,8 +14,8 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import LoginHandlers
 from sprawl.handlers.node_logins import NodeLogins
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.services import UNAUTHENTICATED
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import PeerIdentity

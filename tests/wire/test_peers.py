@@ -17,8 +17,8 @@ from sprawl.handlers.api import Callers, for_callers
 from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import LoginHandlers
 from sprawl.handlers.node_logins import NodeLogins
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.services import APIS, UNAUTHENTICATED
-from sprawl.quorum.image import MetadataImage
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays

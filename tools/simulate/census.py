@@ -14,7 +14,7 @@ from itertools import accumulate
 from types import CodeType, CoroutineType, FrameType, FunctionType, ModuleType
 from typing import Any, Final
 
-from sprawl.quorum.settings import JOURNALS
+from sprawl.metadata.settings import JOURNALS
 from sprawl.runtime.interface import is_directory
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import Bucket

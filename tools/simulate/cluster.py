@@ -9,10 +9,10 @@ from contextlib import suppress
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, establish, new_secret, open_kept_twice
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.node import BrokerNode
 from sprawl.node.services import Services
 from sprawl.objects.opening import OpenStore, open_store
-from sprawl.quorum.image import MetadataImage
 from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ApiError
 from tools.simulate.tier import SETTINGS as TIER_SETTINGS

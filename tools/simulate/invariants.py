@@ -25,16 +25,16 @@ from typing import Final
 
 from sprawl.config.identity import KeptTwice
 from sprawl.config.topics import Durability
+from sprawl.controller.voter_changes import wanted_size
 from sprawl.coordinators.led_partitions import partition_of
 from sprawl.diskless.objects import key_of, seal_of
 from sprawl.diskless.writer import JournalWriter
 from sprawl.groups.records import TOPIC as GROUPS_TOPIC
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.voters import KEY as QUORUM_KEY
+from sprawl.metadata.voters import NOBODY, QuorumState, ReplicaKey, state_in
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.quorum.raft import Role
-from sprawl.quorum.voter_changes import wanted_size
-from sprawl.quorum.voters import KEY as QUORUM_KEY
-from sprawl.quorum.voters import NOBODY, QuorumState, ReplicaKey, state_in
+from sprawl.raft.raft import Role
 from sprawl.runtime.deferred_state import DeferredState
 from sprawl.storage.generation import stored_generations
 from sprawl.storage.index import log_id

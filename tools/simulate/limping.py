@@ -21,9 +21,9 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
+from sprawl.controller.slow_disks import stepped_aside
 from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
-from sprawl.quorum.image import MetadataImage, PartitionImage
-from sprawl.quorum.slow_disks import stepped_aside
+from sprawl.metadata.image import MetadataImage, PartitionImage
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants

@@ -20,8 +20,8 @@ _WAITING: Final = "sprawl.partitions.waiting:WaitingRoom"
 _INSYNC: Final = "sprawl.partitions.insync:InSync"
 _PROOF: Final = "sprawl.partitions.leader_proof:LeaderProof"
 _FETCHER: Final = "sprawl.partitions.fetcher:ReplicaFetcher"
-_DELTA: Final = "sprawl.quorum.delta:_Delta"
-_RAFT: Final = "sprawl.quorum.raft:Raft"
+_DELTA: Final = "sprawl.metadata.delta:_Delta"
+_RAFT: Final = "sprawl.raft.raft:Raft"
 _TRANSACTIONS: Final = {
     "transactional": 1,
     "late_markers": False,
@@ -194,7 +194,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "lease-from-refused-connections",
-        "sprawl.quorum.lifecycle:BrokerLifecycle._heartbeat",
+        "sprawl.controller.lifecycle:BrokerLifecycle._heartbeat",
         'log.debug("the controller did not answer a heartbeat, retrying: %s", problem)',
         "self._confirm(self._clock.monotonic())",
         kinds=(FaultKind.REJECT,),
@@ -226,7 +226,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "coordinator-replaced-during-its-lease",
-        "sprawl.quorum.handover:Handovers._ask",
+        "sprawl.controller.handover:Handovers._ask",
         "await sleep(max(lease_ends - loop.time(), 0.0))",
         "pass",
         kinds=(FaultKind.COORDINATORS,),
@@ -406,25 +406,25 @@ MUTANTS: Final = (
     ),
     Mutant(
         "isr-change-on-stale-knowledge",
-        "sprawl.quorum.isr_changes:_check_standing",
+        "sprawl.controller.isr_changes:_check_standing",
         "if request.partition_epoch < partition.partition_epoch:",
         "if False:",
     ),
     Mutant(
         "unclean-election",
-        "sprawl.quorum.leadership:_leader",
+        "sprawl.controller.leadership:_leader",
         "for candidates in (in_sync, eligible):",
         "for candidates in (in_sync, eligible, members):",
     ),
     Mutant(
         "wiped-disk-still-in-sync",
-        "sprawl.quorum.brokers:register",
+        "sprawl.controller.brokers:register",
         "leadership.disk_lost(image, request.id, rules_of)",
         "[]",
     ),
     Mutant("leader-epoch-not-raised", f"{_DELTA}.partition_change", "before.leader_epoch + led", "before.leader_epoch"),
     # -- the quorum
-    Mutant("vote-not-kept", "sprawl.quorum.replica:QuorumReplica._keep", "keep(self._state, state)", "pass"),
+    Mutant("vote-not-kept", "sprawl.raft.replica:QuorumReplica._keep", "keep(self._state, state)", "pass"),
     Mutant(
         "two-votes-in-an-epoch",
         f"{_RAFT}.vote_requested",
@@ -439,7 +439,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "committed-by-a-minority",
-        "sprawl.quorum.raft:QuorumFetching.held_by_majority",
+        "sprawl.raft.raft:QuorumFetching.held_by_majority",
         "held[voters.majority - 1]",
         "held[0]",
         kinds=(FaultKind.ISOLATION, FaultKind.SPLIT),
@@ -454,12 +454,10 @@ MUTANTS: Final = (
     Mutant("elected-by-a-minority", f"{_RAFT}._count", "if granted >= voters.majority:", "if granted:"),
     Mutant(
         "metadata-fetched-before-it-is-durable",
-        "sprawl.quorum.following:Follower._append",
+        "sprawl.raft.following:Follower._append",
         "await self._while_mending(self._sync())",
         "pass",
-        also=Mutant(
-            "", "sprawl.quorum.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"
-        ),
+        also=Mutant("", "sprawl.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"),
     ),
     # -- the disk
     Mutant(
@@ -505,13 +503,13 @@ MUTANTS: Final = (
     ),
     Mutant(
         "a-single-voter-will-do",
-        "sprawl.quorum.voter_changes:next_voters",
+        "sprawl.controller.voter_changes:next_voters",
         "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
         "size = here",
     ),
     Mutant(
         "voters-stay-on-the-first-machine",
-        "sprawl.quorum.voter_changes:next_voters",
+        "sprawl.controller.voter_changes:next_voters",
         "coming = choice.better_than(movable)",
         "pass",
         kinds=(FaultKind.RESET,),
@@ -913,7 +911,7 @@ MUTANTS: Final = (
     ),
     Mutant(
         "slow-node-leaves-below-min-isr",
-        "sprawl.quorum.slow_disks:without_slow",
+        "sprawl.controller.slow_disks:without_slow",
         "(*well, *needed)",
         "tuple(well)",
         world=_SLOW_CONTROLLER,

@@ -11,8 +11,8 @@ from unittest.mock import patch
 
 from sprawl.gossip.lifeguard import SwimSettings
 from sprawl.node import membership
-from sprawl.quorum import quorum
-from sprawl.quorum.raft import RaftTimeouts
+from sprawl.raft import quorum
+from sprawl.raft.raft import RaftTimeouts
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,8 +9,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from sprawl.quorum.raft import Role
-from sprawl.quorum.replica import QuorumReplica
+from sprawl.raft.raft import Role
+from sprawl.raft.replica import QuorumReplica
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
 

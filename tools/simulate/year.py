@@ -22,9 +22,9 @@ from unittest.mock import patch
 
 import typer
 
+from sprawl.metadata.settings import JOURNALS
 from sprawl.objects.store import ObjectStore
-from sprawl.quorum import metadata_log
-from sprawl.quorum.settings import JOURNALS
+from sprawl.raft import metadata_log
 from sprawl.runtime import Runtime
 from sprawl.tables import lake_table, table_metadata
 from sprawl.tiers import condensing

@@ -14,6 +14,7 @@ from sprawl.admin.options import settings_in
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, one_action, parser, switched_on, target_of
 from sprawl.contract.topics import NewTopic, TopicFacts
+from sprawl.metadata.image import SCHEMAS_TOPIC
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE, ClusterRefusedError
 from sprawl.operations.layout import Placed, layout
@@ -21,7 +22,6 @@ from sprawl.operations.listings import list_topics
 from sprawl.operations.offsets import EARLIEST, LATEST, leaders_of, offsets_at
 from sprawl.operations.topic_description import describe_topic
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics
-from sprawl.quorum.image import SCHEMAS_TOPIC
 from sprawl_protocol.identifiers import text_of
 
 _ACTIONS: Final = ("list", "create", "describe", "alter", "delete")

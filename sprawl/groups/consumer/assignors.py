@@ -13,7 +13,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.groups.consumer.members import Partitions
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,7 +32,7 @@ from sprawl.groups.requests import (
     SyncRequest,
 )
 from sprawl.groups.subscription import CONSUMER_PROTOCOL_TYPE, ClassicSubscription, read_subscription
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import ConsumerProtocolAssignment
 from sprawl_protocol.messages.parts import TopicPartition

@@ -32,7 +32,7 @@ from sprawl.groups.migration import ClassicSuccessor
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.requests import Instant
 from sprawl.groups.subscribed_topics import compile_regex
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _WAITING_INTERVAL_MS: Final = 1_000

@@ -8,7 +8,7 @@ from enum import IntEnum
 
 from sprawl.config.consumer_groups import ASSIGNMENT_INTERVAL, ASSIGNOR_OFFLOAD, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
 from sprawl.groups.requests import Strategy
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 Partitions = frozenset[TopicIdPartition]
 PartitionEpochs = Mapping[TopicIdPartition, int]

@@ -26,7 +26,7 @@ from sprawl.groups.membership import GroupMembership
 from sprawl.groups.records import encode
 from sprawl.groups.requests import Instant
 from sprawl.groups.subscribed_topics import ids_of, ids_of_many
-from sprawl.quorum.image import MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
 
 _SMALL: Final = 300
 """Members and partitions that are assigned in less than 2 ms, whatever the members subscribe to."""

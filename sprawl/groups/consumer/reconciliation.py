@@ -17,7 +17,7 @@ from dataclasses import replace
 from uuid import UUID
 
 from sprawl.groups.consumer.members import CurrentAssignment, MemberState, PartitionEpochs, Partitions
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

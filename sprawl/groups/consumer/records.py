@@ -31,7 +31,7 @@ from sprawl.groups.state_records import (
     epoch_format,
     target_epoch_format,
 )
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl_protocol.message import StoredRecord, Struct, array, binary, field, int8, int32, int64, string, struct, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
 

@@ -22,7 +22,7 @@ from sprawl.groups.consumer.records import (
 )
 from sprawl.groups.modern_group import ModernGroupState
 from sprawl.groups.state_records import GroupEpoch, put_or_delete
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 K = TypeVar("K")
 

@@ -18,7 +18,7 @@ from sprawl.groups.share.members import ShareHeartbeat
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.members import StreamsHeartbeat
 from sprawl.groups.subscription import assigned_partitions, topics_of
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.reporting.client_journal import ClientJournal
 
 _MOST_EVENTS: Final = 10_000

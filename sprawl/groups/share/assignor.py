@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.groups.consumer.assignors import AssignorMember
 from sprawl.groups.consumer.members import Partitions
 from sprawl.groups.consumer.records import by_topic
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 NAME: Final = "simple"
 HTTP_MEMBER_PREFIX: Final = "http-"

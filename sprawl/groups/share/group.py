@@ -44,8 +44,8 @@ from sprawl.groups.share.records import (
 )
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscribed_topics import ids_of, ids_of_many
-from sprawl.quorum.deleted_topics import is_live_or_kept
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.deleted_topics import is_live_or_kept
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 

@@ -24,7 +24,7 @@ from sprawl.groups.streams.records import StreamsCurrentRecord, StreamsTopologyR
 from sprawl.groups.streams.state import StreamsGroupState
 from sprawl.groups.streams.topic_plan import StatusDetail, StreamsStatus, check_topology
 from sprawl.groups.streams.topology import CurrentTasks
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _WAITING_INTERVAL_MS: Final = 1_000

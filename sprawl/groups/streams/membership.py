@@ -27,7 +27,7 @@ from sprawl.groups.streams.state import FIRST_EPOCH, StreamsGroupState
 from sprawl.groups.streams.topic_plan import TopicPlan, plan_topics
 from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, CurrentTasks, TaskIds
 from sprawl.groups.subscribed_topics import hash_of
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 SMALL: Final = 300

@@ -14,7 +14,7 @@ from typing import Final
 
 from sprawl.groups.rebalance import named
 from sprawl.groups.streams.topology import InternalTopic, StreamsTopology, invalid_topology
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 
 _NAMED: Final = 3
 """Topics that a message names."""

@@ -17,7 +17,7 @@ from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, Mo
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 _REMEMBERED_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Final
 
+from sprawl.controller.controller import Controller
+from sprawl.controller.elections import Election, ElectionType, Reassignment, find
 from sprawl.events.event_log import EventLog
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.elections import Election, ElectionType, Reassignment, find
-from sprawl.quorum.image import MetadataImage, Move
+from sprawl.metadata.image import MetadataImage, Move
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 MOVED: Final = "balance"

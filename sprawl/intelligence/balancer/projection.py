@@ -23,7 +23,7 @@ from sprawl.intelligence.balancer.cluster import Candidates, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.forecast.grid import Array, Integers
 from sprawl.intelligence.forecast.trees import UPPER
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 _TOGETHER: Final = 0.05
 _UNIT: Final = 10.0

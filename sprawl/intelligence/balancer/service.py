@@ -15,14 +15,14 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.balance import BalancerMode
+from sprawl.controller.brokers import RAMP, setting_of, weight_of
+from sprawl.controller.controller import Controller
 from sprawl.events.event_log import EventLog
 from sprawl.healing.healing_service import disks_of
 from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.quorum.addresses import host_label
-from sprawl.quorum.brokers import RAMP, setting_of, weight_of
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import CLUSTER_WIDE, BrokerImage, ConfigKind
-from sprawl.quorum.settings import ClusterSettings
+from sprawl.metadata.addresses import host_label
+from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind
+from sprawl.metadata.settings import ClusterSettings
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.wire.client import ClientError

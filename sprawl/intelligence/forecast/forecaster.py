@@ -22,7 +22,7 @@ from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, L
 from sprawl.intelligence.forecast.online import Online
 from sprawl.intelligence.forecast.trees import Trees, TreesUnavailableError, load_library
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import check_crc, records_of

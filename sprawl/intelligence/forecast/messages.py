@@ -16,7 +16,7 @@ from uuid import UUID
 import numpy as np
 
 from sprawl.intelligence.forecast.grid import Array
-from sprawl.quorum.image import TopicIdPartition
+from sprawl.metadata.image import TopicIdPartition
 
 
 @dataclass(frozen=True, slots=True)

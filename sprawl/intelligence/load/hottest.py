@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from sprawl.contract.balancer import ClusterForecast, ForeseenPartition, RowLimit
 from sprawl.intelligence.load_monitor import LoadMonitor
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 
 if TYPE_CHECKING:

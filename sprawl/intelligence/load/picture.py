@@ -21,7 +21,7 @@ from sprawl_protocol.records import records_of
 if TYPE_CHECKING:
     from sprawl.intelligence.balancer.projection import Outlook
     from sprawl.intelligence.load.present import Present
-    from sprawl.quorum.image import MetadataImage
+    from sprawl.metadata.image import MetadataImage
 
 
 STEP_MINUTES: Final = 10

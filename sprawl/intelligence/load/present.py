@@ -21,7 +21,7 @@ from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicIdPartition
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicIdPartition
 from sprawl.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
 
 LATE_MINUTES: Final = 3

@@ -16,13 +16,13 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.controller.brokers import WEIGHT, weight_of
+from sprawl.controller.controller import Controller
 from sprawl.events.event_log import EventLog
 from sprawl.intelligence.scaling.steps import CallCommand, DrainNode, ForgetNode, KeepNode, Nodes, Steps
-from sprawl.quorum.brokers import WEIGHT, weight_of
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.quorum import MetadataQuorum
-from sprawl.quorum.settings import ClusterSettings
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.settings import ClusterSettings
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

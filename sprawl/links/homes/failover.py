@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.client.topic_client import LATEST, BrokerRequests, Leader, offsets_of
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.changes import promote_topic
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.records import MetadataRecord
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -10,7 +10,7 @@ from typing import Final
 from sprawl.client.topic_client import LATEST, BrokerRequests, Leader, check, offsets_of
 from sprawl.links.changes import linked_topic
 from sprawl.links.producer_ids import may_be_own
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError

@@ -13,6 +13,7 @@ from sprawl.client.topic_client import BrokerRequests
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.link_calls import LOW_PRODUCERS, HomeOrder, LowProducer
 from sprawl.contract.links import TopicOutcome
+from sprawl.controller.controller import Controller
 from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
 from sprawl.links.homes.failover import fail_over, plan_failover
 from sprawl.links.homes.open_transactions import abort_open
@@ -21,9 +22,8 @@ from sprawl.links.homes.returning import TopicReturn
 from sprawl.links.homes.topic_leaders import AskLeader, TopicLeaders
 from sprawl.links.producer_ids import has_older_ids, why_ids_meet
 from sprawl.links.source import SourceCluster
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.mirrors import MirrorState
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.mirrors import MirrorState
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -22,9 +22,9 @@ from sprawl.links.follower import LinkFollower, RaiseEpochs
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forwarder import WriteForwarder
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import FetchWait
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.client import ClientError

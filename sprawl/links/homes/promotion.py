@@ -17,8 +17,8 @@ from sprawl.links.changes import link_settings, linked_topic, promote_topic
 from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.mirrors import RETENTION
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.mirrors import RETENTION
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import ListTransactionsRequest, ListTransactionsResponse

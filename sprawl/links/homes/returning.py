@@ -14,8 +14,8 @@ from sprawl.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
 from sprawl.links.changes import link_settings, linked_topic, return_topic
 from sprawl.links.homes.topic_leaders import TopicLeaders
 from sprawl.links.settings import FORWARD
-from sprawl.quorum.image import MetadataImage
-from sprawl.quorum.mirrors import MirrorState
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.mirrors import MirrorState
 
 
 class TopicReturn:

@@ -13,8 +13,8 @@ from collections.abc import Callable
 from sprawl.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
 from sprawl.links.homes.promoting_leader import HOLD_SECONDS
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.wire.client import ClientError
 
 

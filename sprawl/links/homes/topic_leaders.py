@@ -16,11 +16,11 @@ import msgspec
 
 from sprawl.contract.calls import A, NodeCall, Q
 from sprawl.contract.link_calls import PREPARE, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
+from sprawl.controller.controller import Controller
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.changes import link_settings, raise_epochs
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import MetadataImage, TopicImage
-from sprawl.quorum.records import MetadataRecord
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode

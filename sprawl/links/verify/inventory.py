@@ -25,6 +25,7 @@ from sprawl.contract.link_findings import (
     RecordRange,
     unchecked,
 )
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.group_settings import read_group_settings
@@ -36,9 +37,8 @@ from sprawl.links.topic_settings import SourceSettings, read_settings
 from sprawl.links.verify.settings import BROKER_SETTINGS, TRANSACTION_TIMEOUT, broker_findings
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.links.watcher import check_source
-from sprawl.quorum.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
-from sprawl.quorum.mirrors import MirrorState
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
+from sprawl.metadata.mirrors import MirrorState
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError

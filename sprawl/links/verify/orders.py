@@ -7,14 +7,14 @@ from fnmatch import fnmatchcase
 
 from sprawl.contract.link_calls import CompareOrder, GapReport, LinkQuery, MirrorGap, VerifyOrder
 from sprawl.contract.link_findings import LinkVerification
+from sprawl.controller.controller import Controller
 from sprawl.links.changes import link_settings
 from sprawl.links.facts import forget_gaps, remember_gap
 from sprawl.links.verify.results import accept
 from sprawl.links.verify.verifier import LinkVerifier
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import LinkedTopic
-from sprawl.quorum.records import MetadataRecord
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.mirrors import LinkedTopic
+from sprawl.metadata.records import MetadataRecord
 from sprawl.security.access import Requester
 from sprawl_protocol.errors import ApiError, ErrorCode
 

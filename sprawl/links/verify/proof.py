@@ -22,15 +22,15 @@ from sprawl.contract.link_findings import (
     outcomes_of,
     unchecked,
 )
+from sprawl.controller.controller import Controller
 from sprawl.links.source import SourceCluster
 from sprawl.links.verify import results
 from sprawl.links.verify.ranges import RangeComparison
 from sprawl.links.verify.records import RecordReading, difference_finding
 from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import PartitionBounds
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.records import MetadataRecord
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError

@@ -16,7 +16,7 @@ from sprawl.links.source import SourceCluster
 from sprawl.links.verify.ranges import LinkSide, RangeComparison, RecordMismatch, SideAnswer, SilentSideError
 from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import promoted_at
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError

@@ -18,8 +18,8 @@ from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.links.changes import mark_stale
 from sprawl.links.facts import fact_record, forget_facts, read_fact, read_facts
 from sprawl.links.verify.ranges import RecordMismatch
-from sprawl.quorum.image import MetadataImage, TopicIdPartition
-from sprawl.quorum.records import MetadataRecord
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.records import MetadataRecord
 
 _DIFFERENCE: Final = "difference "
 _PROGRESS: Final = "progress "

@@ -17,12 +17,12 @@ from sprawl.config.definitions import text_of
 from sprawl.config.topics import TOPIC_DEFINITIONS, Durability, TopicConfig
 from sprawl.contract.diagnosis import some_names
 from sprawl.contract.link_findings import FindingKind, LinkFinding, MoveStep
+from sprawl.controller.config_descriptions import ConfigSource
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.topic_settings import SourceSettings, is_allowed, is_in_force
-from sprawl.quorum.cluster_state import PROTECTION, is_protected
-from sprawl.quorum.config_descriptions import ConfigSource
-from sprawl.quorum.image import ConfigKind
-from sprawl.quorum.mirrors import FOLLOWED, LINK, LINKS_OWN, RETENTION, follows_retention, mirror_config
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.cluster_state import PROTECTION, is_protected
+from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.mirrors import FOLLOWED, LINK, LINKS_OWN, RETENTION, follows_retention, mirror_config
 from sprawl_protocol.messages import MetadataResponseTopic
 
 _OF_ONE_CLUSTER: Final = LINKS_OWN | {

@@ -13,15 +13,15 @@ from sprawl.config.topics import TopicConfig
 from sprawl.contract.diagnosis import some_names
 from sprawl.contract.link_calls import WrittenBackPartition
 from sprawl.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
+from sprawl.controller.topic_changes import Ground
 from sprawl.links.changes import is_followed, linked_topic
 from sprawl.links.facts import earlier_topics, gaps_of
 from sprawl.links.settings import FORWARD, LinkSettings, is_service_topic
 from sprawl.links.survey import missing_rights, why_not_copied
 from sprawl.links.topic_settings import SourceSettings, why_unknown
 from sprawl.links.verify.settings import SettingComparison
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.mirrors import LinkedTopic, MirrorState, follows_retention
-from sprawl.quorum.topic_changes import Ground
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.mirrors import LinkedTopic, MirrorState, follows_retention
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataResponseTopic
 

@@ -24,6 +24,7 @@ from sprawl.contract.link_findings import (
     RecordRange,
     by_weight,
 )
+from sprawl.controller.controller import Controller
 from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
 from sprawl.links.facts import gaps_of
 from sprawl.links.secrets import LinkSecrets
@@ -32,9 +33,8 @@ from sprawl.links.source import SourceCluster
 from sprawl.links.verify.inventory import SourceInventory
 from sprawl.links.verify.proof import RecordProof
 from sprawl.links.verify.results import accepted_of, all_compared_ms, with_acceptance
-from sprawl.quorum.controller import Controller
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.quorum import MetadataQuorum
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl_protocol.errors import ApiError

@@ -33,8 +33,8 @@ from sprawl.links.writes.way_back import (
     next_sequence,
     spare_producer,
 )
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all

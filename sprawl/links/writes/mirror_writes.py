@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from sprawl.links.writes.forward_queue import MOST_WAITING_BYTES, BatchRefusal, ForwardQueue, QueuedBatch
+from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.waiting import Appended
-from sprawl.quorum.image import TopicIdPartition
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -12,8 +12,8 @@ from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from sprawl.config.delays import DELIVER_TO
+from sprawl.controller.delay_topics import DELAY_TOPIC_SETTINGS
 from sprawl.operations.declared.state import DeclaredKind, DeclaredState, DeclaredTopic, DeclaringFiles, Settings
-from sprawl.quorum.delay_topics import DELAY_TOPIC_SETTINGS
 from sprawl.security.acl import AclEntry, Permission
 
 _DISKLESS_SETTINGS: Final = {"diskless.enable": "true", "remote.storage.enable": "true"}

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from typing import Final
 
 from sprawl.contract.fields import INT16, INT32
+from sprawl.metadata.image import INTERNAL_TOPICS
 from sprawl.operations.acls import operation_named
 from sprawl.operations.declared.state import PERMISSIONS, DeclaredKind, DeclaredQuota, DeclaredTopic, DeclaringFiles
 from sprawl.operations.declared.yaml_values import YamlFields, YamlValue
 from sprawl.operations.users import quota_name
-from sprawl.quorum.image import INTERNAL_TOPICS
 from sprawl.security.access import CLUSTER, ResourceType
 from sprawl.security.acl import ANY_HOST, AclEntry, Pattern, Permission
 

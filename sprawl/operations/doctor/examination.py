@@ -13,6 +13,7 @@ from sprawl.client.topic_client import Leader, fetch_of
 from sprawl.config.delays import DELIVER_TO
 from sprawl.contract.brokers import BrokerRow
 from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.metadata.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.operations.acls import entries
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -30,7 +31,6 @@ from sprawl.operations.layout import Placed, layout
 from sprawl.operations.listings import list_brokers, secret_file, start_command
 from sprawl.operations.machines import NoSuchPlaceError, machines_of, members_of
 from sprawl.operations.quorum import last_known_voters, quorum_state
-from sprawl.quorum.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl.security.acl import AclEntry
 from sprawl_protocol.errors import ErrorCode
 

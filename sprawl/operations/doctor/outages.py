@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Mapping, Set
 from dataclasses import dataclass
 from typing import Final
 
+from sprawl.controller.stops import ReplicaDemand, StopHarm, keeps_majority
 from sprawl.operations.layout import Placed
-from sprawl.quorum.stops import ReplicaDemand, StopHarm, keeps_majority
 
 MIN_IN_SYNC: Final = "min.insync.replicas"
 DISKLESS: Final = "diskless.enable"

@@ -13,13 +13,13 @@ from sprawl.contract.diagnosis import (
     Subject,
     SubjectType,
 )
+from sprawl.metadata.image import FORMER_REPLICAS
 from sprawl.operations.acl_reasons import bypassed_denials, delay_targets
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.doctor.kinds import (
     ProblemKind,
     topics_of,
 )
-from sprawl.quorum.image import FORMER_REPLICAS
 
 GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
 _PAGE: Final = "operations.md#a-setting-is-at-risk"

@@ -17,8 +17,8 @@ from sprawl.groups.consumer.members import (
 )
 from sprawl.groups.consumer.state import ConsumerGroupState
 from sprawl.groups.requests import Instant
-from sprawl.quorum.features import INITIAL
-from sprawl.quorum.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.features import INITIAL
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.settings import DEFAULTS
 

@@ -17,7 +17,7 @@ from sprawl.groups.consumer.members import (
 from sprawl.groups.consumer.records import TargetRecord
 from sprawl.groups.consumer.state import ConsumerGroupState
 from sprawl.groups.records import decode, encode
-from sprawl.quorum.image import ConfigKind
+from sprawl.metadata.image import ConfigKind
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import SETTINGS, Coordinated, Member, at, image_of, run_until_stable
 from tests.groups.settings import DEFAULTS

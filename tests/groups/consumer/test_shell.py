@@ -16,7 +16,7 @@ from sprawl.groups.consumer.members import (
 )
 from sprawl.groups.coordinator_shard import OffsetReader
 from sprawl.groups.requests import JoinAnswer
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import image_of
 from tests.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle

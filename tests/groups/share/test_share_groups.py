@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.groups.consumer.members import JOINING, LEAVING, ConsumerHeartbeat, Partitions
 from sprawl.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import at, image_of
 from tests.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle

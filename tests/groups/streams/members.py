@@ -12,7 +12,7 @@ from sprawl.groups.streams.members import StreamsGroupSettings, StreamsHeartbeat
 from sprawl.groups.streams.state import StreamsGroupState
 from sprawl.groups.streams.topic_plan import StreamsStatus
 from sprawl.groups.streams.topology import NO_TASKS, AssignedTasks, InternalTopic, StreamsSubtopology, StreamsTopology
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import image_of
 from tests.groups.settings import DEFAULTS

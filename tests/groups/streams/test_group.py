@@ -14,7 +14,7 @@ from sprawl.groups.streams.members import EndpointPartitions
 from sprawl.groups.streams.state import StreamsGroupState
 from sprawl.groups.streams.topic_plan import StreamsStatus
 from sprawl.groups.streams.topology import AssignedTasks, InternalTopic, StreamsSubtopology, StreamsTopology, TaskIds
-from sprawl.quorum.image import CLUSTER_WIDE, ConfigKind
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import image_of
 from tests.groups.streams.members import COUNTING, IMAGE, SETTINGS, Application, StreamThread, run_until_stable

@@ -31,7 +31,7 @@ from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import Shard
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscription import assigned_partitions, topics_of
-from sprawl.quorum.image import MetadataImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.transactions import records as transaction_records
 from sprawl.transactions.metadata import (
     TransactionMetadata,

@@ -6,9 +6,9 @@ from random import Random
 from typing import Final
 from uuid import UUID
 
-from sprawl.quorum.delta import DeltaError, apply
-from sprawl.quorum.image import ConfigKind, MetadataImage
-from sprawl.quorum.records import (
+from sprawl.metadata.delta import DeltaError, apply
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.records import (
     RECORDS,
     AccessControlEntryRecord,
     BrokerEndpoint,
@@ -29,7 +29,7 @@ from sprawl.quorum.records import (
     data_batch,
     read_batches,
 )
-from sprawl.quorum.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
+from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
 from tools.arbitrary_messages import message
 from tools.fuzz.targets.batches import NOW_MS, with_checksums

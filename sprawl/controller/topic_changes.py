@@ -1,0 +1,412 @@
+"""Decisions on topics and partitions: the effect of a request on the present topics.
+
+Pure: an image and a request in, records out, or an `ApiError` that says what was wrong and what to do. Kafka's rules
+and error codes, in Kafka's order.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Final, Protocol
+from uuid import UUID
+
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.tables import check_table
+from sprawl.config.tiers import check_tier
+from sprawl.config.topics import TopicConfig
+from sprawl.contract.topics import WANTED_REPLICAS
+from sprawl.controller.delay_topics import (
+    check_may_grow_alone,
+    delay_topics_of,
+    new_delay_topic,
+    partitions_of_partner,
+)
+from sprawl.controller.slow_disks import stepped_aside, without_slow
+from sprawl.controller.topic_policy import (
+    check_protection,
+    check_state_stays,
+    check_unprotected,
+    check_validation,
+    without_repeated_defaults,
+)
+from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
+from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, schema_id_floor
+from sprawl.metadata.delta import metric_name
+from sprawl.metadata.features import DISKLESS, check_topic_settings
+from sprawl.metadata.image import (
+    INTERNAL_TOPICS,
+    METADATA_TOPIC,
+    SCHEMAS_TOPIC,
+    TIER_TOPIC,
+    BrokerImage,
+    ConfigKind,
+    MetadataImage,
+    Move,
+    PartitionImage,
+    TopicImage,
+)
+from sprawl.metadata.mirrors import HISTORY, check_mirror_settings
+from sprawl.metadata.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
+from sprawl.metadata.snapshots import partition_record
+from sprawl_protocol.errors import ApiError, ErrorCode
+
+_DISKLESS: Final = "diskless.enable"
+DEFAULT: Final = -1
+"""Stands for the broker's own setting."""
+MAX_NAME_LENGTH: Final = 249
+_PARTITIONS_PER_REQUEST: Final = 10_000
+"""Kafka's limit: more cannot be written as one."""
+_PARTITIONS_MOST: Final = 1_000_000
+"""Limit for the whole cluster."""
+_LEGAL: Final = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
+
+
+@dataclass(frozen=True, slots=True)
+class WantedTopic:
+    name: str
+    partitions: int = DEFAULT
+    replication_factor: int = DEFAULT
+    assignments: Sequence[tuple[int, Sequence[int]]] = ()
+    """Partition numbers with their brokers; then the two above must be `DEFAULT`."""
+    configs: Mapping[str, str | None] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class NewPartitions:
+    topic: str
+    count: int
+    """Number of partitions after the change."""
+    assignments: Sequence[Sequence[int]] | None = None
+    """The brokers of each additional partition; None: let the cluster choose."""
+
+
+@dataclass(frozen=True, slots=True)
+class Ground:
+    """Facts that decisions on topics use."""
+
+    image: MetadataImage
+    broker: BrokerConfig
+    placement: Placement
+
+
+def create_topic(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    image = ground.image
+    if request.name in image.topics:
+        raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{request.name}' already exists.")
+    check_new_topic_name(request.name, image.lookalikes)
+    configs = _checked_configs(ground, request)
+    wanted = len(request.assignments) or (None if request.partitions == DEFAULT else request.partitions)
+    count = partitions_of_partner(image, request.name, configs, wanted)
+    if count is not None and not request.assignments:
+        request = replace(request, partitions=count)
+    is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not ground.broker.names_replicas
+    follows_machines = is_unnamed and configs.get(_DISKLESS) != "true"
+    if follows_machines:
+        request = replace(request, replication_factor=default_replicas(image, ground.broker))
+    homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)
+    _check_limits(ground, len(homes))
+    topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
+    records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic.id)]
+    records += [
+        ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=topic.name, name=name, value=value)
+        for name, value in configs.items()
+    ]
+    records += _partition_records(ground, topic, configs, 0, homes)
+    if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
+        records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).note())
+    return records
+
+
+def create_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRecord]:
+    """The delay topics of the topic get as many partitions. Raises `ApiError`."""
+    check_may_grow_alone(ground.image, request.topic)
+    records = _more_partitions(ground, request)
+    for each in delay_topics_of(ground.image, request.topic):
+        if len(each.partitions) < request.count:
+            records += _more_partitions(ground, NewPartitions(each.name, request.count))
+    return records
+
+
+def _more_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    topic = ground.image.topics.get(request.topic)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"There is no topic '{request.topic}'.")
+    present = len(topic.partitions)
+    if request.count == present:
+        raise ApiError(ErrorCode.INVALID_PARTITIONS, f"Topic '{topic.name}' already has {present} partition(s).")
+    if request.count < present:
+        raise ApiError(
+            ErrorCode.INVALID_PARTITIONS,
+            f"Topic '{topic.name}' currently has {present} partition(s), which is higher than the requested "
+            f"{request.count}. You can only add partitions.",
+        )
+    if topic.internal:
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            f"'{topic.name}' cannot get more partitions, because their number determines where its records are.",
+        )
+    additional = request.count - present
+    replication_factor = len(Move.of(topic.partitions[0]).target)
+    if request.assignments is None:
+        _check_limits(ground, additional)
+        homes = ground.placement.propose(
+            topic.id, range(present, request.count), replication_factor, list(ground.image.brokers.values())
+        )
+    else:
+        if len(request.assignments) != additional:
+            only = "only " if len(request.assignments) < additional else ""
+            raise ApiError(
+                ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+                f"Attempted to add {additional} additional partition(s), but {only}{len(request.assignments)} "
+                "assignment(s) were specified.",
+            )
+        _check_limits(ground, additional)
+        homes = [tuple(brokers) for brokers in request.assignments]
+        for brokers in homes:
+            _check_assignment(ground.image, brokers, replication_factor)
+    return _partition_records(ground, topic, ground.image.config(ConfigKind.TOPIC, topic.name), present, homes)
+
+
+def delete_topic(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
+    """Raises `ApiError`."""
+    topic = image.topics_by_id.get(topic_id)
+    if topic is None:
+        raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
+    if topic.name == TIER_TOPIC:
+        raise ApiError(
+            ErrorCode.INVALID_TOPIC_EXCEPTION,
+            f"'{topic.name}' cannot be deleted, because all records in the cloud tier would be lost.",
+        )
+    check_state_stays(image, topic.name)
+    check_unprotected(image, topic.name)
+    records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
+    if topic.name == SCHEMAS_TOPIC:
+        records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
+    return records
+
+
+def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
+    missing = sorted(name for name, value in request.configs.items() if value is None)
+    if missing:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {', '.join(missing)}.")
+    # The settings may be a copy of those of a promoted topic. Its history does not concern the new topic.
+    configs = {name: value for name, value in request.configs.items() if value is not None and name not in HISTORY}
+    configs = without_repeated_defaults(ground.broker, {}, configs)
+    check_mirror_settings(request.name, {}, configs)
+    configs = new_delay_topic(ground.image, request.name, configs)
+    internal = request.name in INTERNAL_TOPICS
+    if ground.broker.log_diskless_enable and not internal:
+        configs.setdefault(_DISKLESS, "true")
+    if TopicConfig.of(configs, ground.broker).diskless_enable:
+        configs[_DISKLESS] = "true"
+        _check_hosts(ground.image)
+        configs.setdefault("remote.storage.enable", "true")
+    config = TopicConfig.of(configs, ground.broker)
+    check_tier(config, ground.broker, internal=internal)
+    check_table(config, ground.broker, internal=internal, before=None)
+    check_topic_settings(ground.image.brokers.values(), configs)
+    check_validation(ground.image.brokers.values(), request.name, {}, configs)
+    check_protection(ground.image.brokers.values(), {}, configs)
+    return configs
+
+
+def _check_hosts(image: MetadataImage) -> None:
+    """Raises `ApiError` if a registered broker could not lead a diskless topic, and might take it for another."""
+    unable = sorted(each.id for each in image.brokers.values() if DISKLESS not in each.features)
+    if unable:
+        raise ApiError(
+            ErrorCode.INVALID_CONFIG,
+            f"Broker {', '.join(map(str, unable))} cannot lead diskless topics: start it with this version of Sprawl "
+            "and diskless.storage.system.enable=true, or unregister it.",
+        )
+
+
+def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
+    if request.replication_factor == 0 or request.replication_factor < DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"The replication factor must be at least 1, or -1 for the default; it is {request.replication_factor}.",
+        )
+    if request.partitions == 0 or request.partitions < DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_PARTITIONS,
+            f"The number of partitions must be at least 1, or -1 for the default; it is {request.partitions}.",
+        )
+    count = ground.broker.num_partitions if request.partitions == DEFAULT else request.partitions
+    replication_factor = (
+        ground.broker.default_replication_factor
+        if request.replication_factor == DEFAULT
+        else request.replication_factor
+    )
+    if replication_factor < 1:
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"default.replication.factor is {replication_factor} on the controller: name a replication factor.",
+        )
+    _check_limits(ground, count)
+    return ground.placement.propose(topic_id, range(count), replication_factor, list(ground.image.brokers.values()))
+
+
+def _assigned(ground: Ground, request: WantedTopic) -> list[tuple[int, ...]]:
+    if request.replication_factor != DEFAULT or request.partitions != DEFAULT:
+        raise ApiError(
+            ErrorCode.INVALID_REQUEST,
+            "With a manual assignment of replicas, the number of partitions and the replication factor must be -1.",
+        )
+    homes: dict[int, tuple[int, ...]] = {}
+    for index, brokers in request.assignments:
+        if index in homes:
+            raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, f"Partition {index} is assigned twice.")
+        first = next(iter(homes.values()), None)
+        _check_assignment(ground.image, brokers, None if first is None else len(first))
+        homes[index] = tuple(brokers)
+    if sorted(homes) != list(range(len(homes))):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICA_ASSIGNMENT,
+            f"The assignment has {sorted(homes)}, but partitions should be a consecutive 0-based integer sequence.",
+        )
+    return [homes[index] for index in range(len(homes))]
+
+
+def _check_assignment(image: MetadataImage, brokers: Sequence[int], replication_factor: int | None) -> None:
+    problem = ""
+    unknown = sorted(broker for broker in brokers if broker not in image.brokers)
+    if not brokers:
+        problem = "The manual assignment has an empty list of replicas."
+    elif len(set(brokers)) != len(brokers):
+        problem = f"The manual assignment {list(brokers)} names a broker twice."
+    elif unknown:
+        problem = f"The manual assignment names broker {unknown[0]}, but no such broker is registered."
+    elif replication_factor is not None and len(brokers) != replication_factor:
+        problem = (
+            f"The manual assignment has a partition with {len(brokers)} replica(s), while the others have "
+            f"{replication_factor}."
+        )
+    elif not any(image.brokers[broker].active for broker in brokers):
+        problem = f"All brokers of the manual assignment {list(brokers)} are fenced or shutting down."
+    if problem:
+        raise ApiError(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)
+
+
+def _check_limits(ground: Ground, added: int) -> None:
+    if added > _PARTITIONS_PER_REQUEST:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"{added} partitions exceed the limit of one request: add at most {_PARTITIONS_PER_REQUEST} at a time.",
+        )
+    left = _PARTITIONS_MOST - ground.image.partition_count
+    if added > left:
+        raise ApiError(
+            ErrorCode.POLICY_VIOLATION,
+            f"{added} more partitions would exceed the cluster's limit of {_PARTITIONS_MOST}; {left} are left.",
+        )
+
+
+def _partition_records(
+    ground: Ground, topic: TopicImage, configs: Mapping[str, str], first: int, homes: Sequence[tuple[int, ...]]
+) -> list[MetadataRecord]:
+    """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
+    config = TopicConfig.accepted(configs, ground.broker)
+    brokers = ground.image.brokers
+    slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
+    records: list[MetadataRecord] = []
+    for index, replicas in enumerate(homes, first):
+        isr = tuple(broker for broker in replicas if brokers[broker].active)
+        if not isr:
+            raise ApiError(
+                ErrorCode.INVALID_REPLICATION_FACTOR,
+                f"All brokers for partition {index} are fenced or shutting down. Try again later.",
+            )
+        isr = without_slow(isr, slow, config.min_insync_replicas)
+        can_commit = config.diskless_enable or len(isr) >= min(config.min_insync_replicas, len(replicas))
+        partition = PartitionImage(
+            index=index,
+            leader=isr[0],
+            leader_epoch=0,
+            partition_epoch=0,
+            replicas=replicas,
+            isr=isr,
+            eligible_leader_replicas=() if can_commit else tuple(each for each in replicas if each not in isr),
+            directories=tuple(ground.image.only_directory(broker) for broker in replicas),
+        )
+        records.append(partition_record(topic, partition))
+    return records
+
+
+def check_topic_name(name: str) -> None:
+    """Raises `ApiError(INVALID_TOPIC_EXCEPTION)`."""
+    problem = _problem(name)
+    if problem:
+        raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, problem)
+
+
+def is_topic_name(name: str) -> bool:
+    return not _problem(name)
+
+
+def _problem(name: str) -> str:
+    if not name:
+        return "A topic name cannot be empty."
+    if name in (".", ".."):
+        return f"A topic name cannot be {name!r}, because it is also the name of a directory."
+    if len(name) > MAX_NAME_LENGTH:
+        return f"A topic name cannot be longer than {MAX_NAME_LENGTH} characters; this one has {len(name)}."
+    if not _LEGAL.fullmatch(name):
+        return f"Topic name {name!r} may contain only ASCII letters, digits, '.', '_' and '-'."
+    return ""
+
+
+def check_new_topic_name(name: str, lookalikes: Mapping[str, frozenset[str]]) -> None:
+    """Checks a new name. Two topics must not differ only in '.' and '_', which metrics cannot tell apart.
+
+    Raises `ApiError`.
+    """
+    check_topic_name(name)
+    if name == METADATA_TOPIC:
+        raise ApiError(ErrorCode.INVALID_REQUEST, f"Creation of internal topic {name} is prohibited.")
+    alike = lookalikes.get(metric_name(name), frozenset()) - {name}
+    if alike:
+        raise ApiError(
+            ErrorCode.INVALID_TOPIC_EXCEPTION,
+            f"Topic {name!r} collides with the existing topic {min(alike)!r}: they differ only in '.' and '_'.",
+        )
+
+
+class Placement(Protocol):
+    """Proposes brokers for new partitions. The controller decides and commits the proposal."""
+
+    def propose(
+        self, topic_id: UUID, partitions: range, replication_factor: int, brokers: Sequence[BrokerImage]
+    ) -> list[tuple[int, ...]]:
+        """One tuple of broker ids for each of `partitions`, different brokers in each, the preferred leader first.
+
+        Raises `ApiError(INVALID_REPLICATION_FACTOR)` if that many replicas cannot be placed.
+        """
+
+
+def placeable(brokers: Sequence[BrokerImage], replication_factor: int) -> list[BrokerImage]:
+    """Returns the brokers that can be given replicas, in order of their ids. Raises `ApiError` if there are too few.
+
+    A broker that shuts down is among them only if there are too few others. Applications can then create topics while
+    a broker restarts.
+    """
+    registered = sorted(brokers, key=lambda broker: broker.id)
+    candidates = [each for each in registered if not each.shutting_down]
+    unable = f"Unable to replicate the partition {replication_factor} time(s)"
+    if not any(each.active for each in candidates):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR, f"{unable}: all brokers are fenced or shutting down. Try again later."
+        )
+    if replication_factor > len(candidates):
+        candidates = registered
+    if replication_factor > len(candidates):
+        raise ApiError(
+            ErrorCode.INVALID_REPLICATION_FACTOR,
+            f"{unable}: only {len(candidates)} broker(s) are registered. Use a replication factor of at most "
+            f"{len(candidates)}, or add brokers.",
+        )
+    return candidates
