@@ -13,8 +13,9 @@ from uuid import UUID
 from sprawl.controller import leadership
 from sprawl.controller.leadership import RulesOf
 from sprawl.metadata.addresses import own_weight
+from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.deleted_topics import give_up_all
-from sprawl.metadata.features import SUPPORTED, UNDELETE
+from sprawl.metadata.features import SUPPORTED
 from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, ListenerImage, MetadataImage
 from sprawl.metadata.records import (
     BrokerRegistrationChangeRecord,
@@ -88,7 +89,9 @@ def register(image: MetadataImage, request: BrokerRegistration, rules_of: RulesO
         features=request.features,
     )
     registered: list[MetadataRecord] = [broker_record(broker)]
-    if UNDELETE not in request.features or (present is not None and UNDELETE not in present.features):
+    if not supports(broker, Capability.UNDELETE) or (
+        present is not None and not supports(present, Capability.UNDELETE)
+    ):
         registered += give_up_all(image, request.id)
     if present is None:
         return registered + _first_step(image, request.id)

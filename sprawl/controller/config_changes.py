@@ -30,7 +30,8 @@ from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.controller.delay_topics import check_delay_settings, kept_delay_settings
 from sprawl.controller.topic_policy import check_protection, check_validation, without_repeated_defaults
-from sprawl.metadata.features import DELAY_LIMITS, check_topic_settings, without_links
+from sprawl.metadata.capabilities import Capability, require
+from sprawl.metadata.features import check_topic_settings
 from sprawl.metadata.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, MetadataImage
 from sprawl.metadata.mirrors import check_mirror_settings, kept_settings
 from sprawl.metadata.records import ConfigRecord, MetadataRecord
@@ -45,6 +46,11 @@ _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {
 }
 _DISKLESS: Final = "diskless.enable"
 """A diskless topic stays one if AlterConfigs does not name this. Otherwise tools that set one value would fail."""
+_GROUP_CAPABILITIES: Final = {
+    KEY_ORDER: Capability.KEY_ORDER,
+    RELEASE_BACKOFF_MODE: Capability.RELEASE_BACKOFF,
+    MAX_DELAY: Capability.MAX_DELAY,
+}
 _MIN_IN_SYNC: Final = "min.insync.replicas"
 _PER_ADDRESS: Final = "max.connections.per.ip"
 _BYTES_MOST: Final = 32_767
@@ -185,7 +191,7 @@ def _check_topic(image: MetadataImage, static: BrokerConfig, name: str, wanted: 
     present = image.config(ConfigKind.TOPIC, name)
     check_mirror_settings(name, present, wanted)
     check_delay_settings(image, name, present, wanted)
-    check_topic_settings(image.brokers.values(), wanted.keys() - present.keys())
+    check_topic_settings(image, wanted.keys() - present.keys())
     check_validation(image.brokers.values(), name, present, wanted)
     check_protection(image.brokers.values(), present, wanted)
     before = TopicConfig.accepted(present, static)
@@ -270,11 +276,6 @@ def _check_group(image: MetadataImage, static: BrokerConfig, name: str, wanted: 
         setting, reason = problem
         raise ApiError(ErrorCode.INVALID_CONFIG, f"{setting.removeprefix('group.')} {reason}")
     present = image.config(ConfigKind.GROUP, name)
-    older = dict.fromkeys((KEY_ORDER, RELEASE_BACKOFF_MODE), without_links(image.brokers.values()))
-    older[MAX_DELAY] = sorted(broker.id for broker in image.brokers.values() if DELAY_LIMITS not in broker.features)
-    for key, old in older.items():
-        if old and wanted.get(key, "off") not in ("off", present.get(key)):
-            raise ApiError(
-                ErrorCode.UNSUPPORTED_VERSION,
-                f"Broker {', '.join(map(str, old))} runs an older version, which would ignore {key}: upgrade it first.",
-            )
+    for key, capability in _GROUP_CAPABILITIES.items():
+        if wanted.get(key, "off") not in ("off", present.get(key)):
+            require(image, capability)

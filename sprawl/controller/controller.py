@@ -38,9 +38,10 @@ from sprawl.controller.slow_disks import step_aside, stepped_aside
 from sprawl.controller.topic_changes import Ground, NewPartitions, Placement, WantedTopic
 from sprawl.controller.topic_policy import check_new_topic, check_partition_count
 from sprawl.controller.voter_changes import VoterChanges
+from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.deleted_topics import note_deletion
 from sprawl.metadata.delta import apply
-from sprawl.metadata.features import SECURITY_RECORDS_LEVEL, FeatureChange, check_all_support, update_features
+from sprawl.metadata.features import FeatureChange, update_features
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.metadata.mirrors import check_may_grow
 from sprawl.metadata.records import (
@@ -222,7 +223,7 @@ class Controller:
     async def store_token(self, token: DelegationToken) -> None:
         """A new delegation token, or one with another lifetime. Raises `ApiError`."""
         self._quorum.check_in_charge()
-        check_all_support(self._quorum.proposed.brokers.values(), SECURITY_RECORDS_LEVEL)
+        require(self._quorum.proposed, Capability.SECURITY_RECORDS)
         await self._quorum.propose([token_record(token)])
 
     async def remove_token(self, token_id: str) -> None:

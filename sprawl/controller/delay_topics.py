@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final
 
 from sprawl.config.delays import DELIVER_AFTER, DELIVER_TO, target_of
-from sprawl.metadata.features import without_links
+from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.image import INTERNAL_TOPICS, ConfigKind, MetadataImage, TopicImage
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -36,12 +36,7 @@ def new_delay_topic(image: MetadataImage, name: str, given: Mapping[str, str]) -
 def check_target(image: MetadataImage, name: str, given: Mapping[str, str]) -> None:
     """Raises `ApiError` if the delay topic `name` cannot deliver to the topic that its settings name."""
     target = target_of(given)
-    if old := without_links(image.brokers.values()):
-        raise ApiError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"Broker {', '.join(map(str, old))} runs an older version, which would not deliver the records: upgrade it "
-            "first.",
-        )
+    require(image, Capability.DELAY_TOPICS)
     if name in INTERNAL_TOPICS:
         raise _refused(f"{DELIVER_TO}: {name} is an internal topic, and cannot be a delay topic.")
     if target == name:

@@ -12,20 +12,19 @@ from typing import Final
 
 from sprawl.controller.brokers import RAMP, RAMP_STEP_PERCENT, WEIGHT, own_setting, weight_of
 from sprawl.controller.stops import ReplicaCensus, hosts_of
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.records import ConfigRecord, MetadataRecord
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import Notes
+from sprawl.metadata.records import MetadataRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_KIND: Final = ConfigKind.BROKER_LOGGER
-"""The one kind of resource that all earlier versions store and never read."""
-_RESOURCE: Final = "departing brokers"
+_DEPARTING: Final = Notes("departing brokers", key_type=int, value_type=str)
 _FEWEST_VOTERS: Final = 3
 """Three voters stay three (`voter_changes.py`)."""
 
 
 def departing(image: MetadataImage) -> dict[int, str]:
     """Returns the incarnation in which each departing broker asked to leave."""
-    return {int(broker): incarnation for broker, incarnation in image.config(_KIND, _RESOURCE).items()}
+    return _DEPARTING.read(image)
 
 
 def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int) -> list[MetadataRecord]:
@@ -45,7 +44,7 @@ def begin(image: MetadataImage, broker: int, census: ReplicaCensus, voters: int)
         raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
     records: list[MetadataRecord] = []
     for member in sorted(host):
-        records += [_note(member, str(image.brokers[member].incarnation)), own_setting(member, WEIGHT, "0")]
+        records += [_DEPARTING.put(member, str(image.brokers[member].incarnation)), own_setting(member, WEIGHT, "0")]
     return records
 
 
@@ -74,12 +73,8 @@ def end(image: MetadataImage) -> list[MetadataRecord]:
         if broker is None or str(broker.incarnation) != incarnation:
             ramp = None if broker is None else str(RAMP_STEP_PERCENT)
             records += [
-                _note(broker_id, None),
+                _DEPARTING.put(broker_id, None),
                 own_setting(broker_id, WEIGHT, None),
                 own_setting(broker_id, RAMP, ramp),
             ]
     return records
-
-
-def _note(broker: int, incarnation: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=_KIND, resource_name=_RESOURCE, name=str(broker), value=incarnation)

@@ -16,7 +16,7 @@ from typing import Final
 from sprawl.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
 from sprawl.controller.slow_disks import stepped_aside
 from sprawl.controller.wanted_replicas import wanted_of
-from sprawl.metadata.features import DISKLESS
+from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.metadata.settings import ClusterSettings
@@ -193,7 +193,7 @@ def _name(request: Reassignment) -> str:
 
 def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf:
     """Returns the rules by which the topics of an image get their leaders."""
-    hosts = tuple(sorted(each.id for each in image.brokers.values() if DISKLESS in each.features))
+    hosts = tuple(sorted(each.id for each in image.brokers.values() if supports(each, Capability.DISKLESS)))
     slow = stepped_aside(image)
     known: dict[str, LeadershipRules] = {}
 

@@ -16,7 +16,7 @@ from itertools import product
 from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.features import SECURITY_RECORDS_LEVEL, check_all_support
+from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.records import (
     MetadataRecord,
@@ -134,7 +134,7 @@ class ScramChange:
 
 def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecord]:
     """Clients send a salted password. Only the two keys derived from it are kept. Raises `ApiError`."""
-    check_all_support(image.brokers.values(), SECURITY_RECORDS_LEVEL)
+    require(image, Capability.SECURITY_RECORDS)
     if not change.user:
         raise ApiError(ErrorCode.UNACCEPTABLE_CREDENTIAL, "A user needs a name.")
     if change.mechanism not in set(ScramMechanism):
@@ -192,7 +192,7 @@ class QuotaChange:
 
 def alter_quotas(image: MetadataImage, change: QuotaChange) -> list[MetadataRecord]:
     """Raises `ApiError`."""
-    check_all_support(image.brokers.values(), SECURITY_RECORDS_LEVEL)
+    require(image, Capability.SECURITY_RECORDS)
     entity = frozenset(_checked_entity(change.entity))
     is_address = any(kind == IP for kind, _ in entity)
     keys = {QuotaKey.CONNECTIONS} if is_address else set(QuotaKey) - {QuotaKey.CONNECTIONS}
@@ -264,7 +264,7 @@ class AclChanges:
     async def create(self, wanted: Sequence[AclEntry]) -> None:
         """Creates all entries that do not exist yet, or none. Raises `ApiError`."""
         image = self._quorum.proposed
-        check_all_support(image.brokers.values(), SECURITY_RECORDS_LEVEL)
+        require(image, Capability.SECURITY_RECORDS)
         names, principals = {each.name for each in wanted}, {each.principal for each in wanted}
         present = {  # hashing an entry takes 1 us, so only those that may be wanted are hashed
             each for each in image.security.acls.values() if each.name in names and each.principal in principals

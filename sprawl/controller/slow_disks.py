@@ -17,24 +17,22 @@ from itertools import islice
 from typing import Final
 
 from sprawl.controller.leadership import LeadershipRules, RulesOf, all_partitions, changed, is_active
-from sprawl.metadata.features import SLOW_DISKS
-from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.metadata.records import ConfigRecord, MetadataRecord, PartitionChangeRecord
+from sprawl.metadata.capabilities import Capability, supports
+from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.notes import Notes
+from sprawl.metadata.records import MetadataRecord, PartitionChangeRecord
 
-_KIND: Final = ConfigKind.BROKER_LOGGER
-"""The one kind of resource that all earlier versions store and never read."""
-_RESOURCE: Final = "slow disks"
-"""Has a broker's id as key, and its sync time in whole milliseconds as value. Names of links have no spaces."""
+_SYNC_MS: Final = Notes("slow disks", key_type=int, value_type=int)
 
 
 def may_step_aside(image: MetadataImage) -> bool:
     """Returns False while a broker of an earlier version runs."""
-    return all(broker.fenced or SLOW_DISKS in broker.features for broker in image.brokers.values())
+    return all(broker.fenced or supports(broker, Capability.SLOW_DISKS) for broker in image.brokers.values())
 
 
 def noted_slow(image: MetadataImage) -> dict[int, int]:
     """Returns the milliseconds that a sync took when a broker stepped aside, by broker."""
-    return {int(broker): int(sync_ms) for broker, sync_ms in image.config(_KIND, _RESOURCE).items()}
+    return _SYNC_MS.read(image)
 
 
 def stepped_aside(image: MetadataImage) -> frozenset[int]:
@@ -43,13 +41,10 @@ def stepped_aside(image: MetadataImage) -> frozenset[int]:
 
 
 def note_slow(image: MetadataImage, slow: Set[int], sync_ms: Mapping[int, float]) -> list[MetadataRecord]:
-    """Returns the records after which the notes name exactly the `slow` brokers."""
+    """Returns metadata records that mark these brokers as slow, and clear all other marks."""
     noted = noted_slow(image).keys()
-    changes = [(broker, str(round(sync_ms[broker]))) for broker in sorted(slow - noted)]
-    return [
-        ConfigRecord(resource_type=_KIND, resource_name=_RESOURCE, name=str(broker), value=value)
-        for broker, value in (*changes, *((broker, None) for broker in sorted(noted - slow)))
-    ]
+    added = [_SYNC_MS.put(broker, round(sync_ms[broker])) for broker in sorted(slow - noted)]
+    return added + [_SYNC_MS.put(broker, None) for broker in sorted(noted - slow)]
 
 
 def without_slow(in_sync: Sequence[int], slow: Set[int], min_isr: int) -> tuple[int, ...]:

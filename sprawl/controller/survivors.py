@@ -25,17 +25,16 @@ from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, sche
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import (
     SCHEMAS_TOPIC,
-    ConfigKind,
     MetadataImage,
     Move,
     PartitionImage,
     TopicIdPartition,
     TopicImage,
 )
+from sprawl.metadata.notes import Notes
 from sprawl.metadata.records import (
     NO_LEADER,
     BrokerRegistrationChangeRecord,
-    ConfigRecord,
     FenceBrokerRecord,
     MetadataBatch,
     MetadataRecord,
@@ -47,10 +46,9 @@ from sprawl.metadata.voters import ReplicaKey
 from sprawl.raft.history import image_after
 from sprawl_protocol.identifiers import text_of
 
-_KIND: Final = ConfigKind.BROKER_LOGGER
-_GIVEN_UP: Final = "given up directories"
+_GIVEN_UP: Final = Notes("given up directories", key_type=str, value_type=int)
 """Has the id of a directory as key, and the id of its node as value."""
-_RECOVERED: Final = "recovered machine"
+_RECOVERED: Final = Notes("recovered machine", key_type=int, value_type=bool)
 """Has the ids of the nodes on the machine of the last recovery as keys."""
 _EPOCHS_SKIPPED: Final = 100_000
 _OFFSETS_SKIPPED: Final = 100_000_000
@@ -164,14 +162,14 @@ def recovered_image(
     image: MetadataImage, here: Set[int], lost: Collection[ReplicaKey], partitions: Collection[SurvivingPartition]
 ) -> MetadataImage:
     """Returns the first image of the survivors' cluster. All brokers are fenced, and no partition has a leader yet."""
-    records: list[MetadataRecord] = [_note(_GIVEN_UP, text_of(key.directory_id), str(key.node_id)) for key in lost]
+    records: list[MetadataRecord] = [_GIVEN_UP.put(text_of(key.directory_id), key.node_id) for key in lost]
     for broker in image.brokers.values():
         if ReplicaKey(broker.id, image.only_directory(broker.id)) in lost:
             records.append(UnregisterBrokerRecord(broker_id=broker.id, broker_epoch=broker.epoch))
         else:
             records.append(FenceBrokerRecord(id=broker.id, epoch=broker.epoch))
-    records += [_note(_RECOVERED, node, None) for node in image.config(_KIND, _RECOVERED)]
-    records += [_note(_RECOVERED, str(node), "true") for node in sorted(here)]
+    records += _RECOVERED.clear(image)
+    records += [_RECOVERED.put(node, True) for node in sorted(here)]
     records += _notes_of_replicas(image, partitions)
     records += [_change(image, partition) for partition in partitions]
     next_id = image.next_producer_id + _PRODUCER_IDS_SKIPPED
@@ -181,7 +179,7 @@ def recovered_image(
     return apply(image, records, offset=image.offset + _OFFSETS_SKIPPED, epoch=image.epoch + _EPOCHS_SKIPPED)
 
 
-def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[ConfigRecord]:
+def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
     """Leaves out internal topics, because they grow with the cluster anyway."""
     wanted: dict[UUID, int] = {}
     for part in partitions:
@@ -214,13 +212,9 @@ def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRe
 
 
 def given_up_directories(image: MetadataImage) -> Collection[str]:
-    return image.config(_KIND, _GIVEN_UP).keys()
+    return _GIVEN_UP.read(image).keys()
 
 
 def recovered_nodes(image: MetadataImage) -> frozenset[int]:
     """Returns the nodes of the machine on which the last recovery ran."""
-    return frozenset(map(int, image.config(_KIND, _RECOVERED)))
-
-
-def _note(resource: str, key: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=_KIND, resource_name=resource, name=key, value=value)
+    return frozenset(_RECOVERED.read(image))

@@ -32,9 +32,10 @@ from sprawl.controller.topic_policy import (
     without_repeated_defaults,
 )
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
+from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, schema_id_floor
 from sprawl.metadata.delta import metric_name
-from sprawl.metadata.features import DISKLESS, check_topic_settings
+from sprawl.metadata.features import check_topic_settings
 from sprawl.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
@@ -208,7 +209,7 @@ def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
     config = TopicConfig.of(configs, ground.broker)
     check_tier(config, ground.broker, internal=internal)
     check_table(config, ground.broker, internal=internal, before=None)
-    check_topic_settings(ground.image.brokers.values(), configs)
+    check_topic_settings(ground.image, configs)
     check_validation(ground.image.brokers.values(), request.name, {}, configs)
     check_protection(ground.image.brokers.values(), {}, configs)
     return configs
@@ -216,7 +217,7 @@ def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
 
 def _check_hosts(image: MetadataImage) -> None:
     """Raises `ApiError` if a registered broker could not lead a diskless topic, and might take it for another."""
-    unable = sorted(each.id for each in image.brokers.values() if DISKLESS not in each.features)
+    unable = sorted(each.id for each in image.brokers.values() if not supports(each, Capability.DISKLESS))
     if unable:
         raise ApiError(
             ErrorCode.INVALID_CONFIG,

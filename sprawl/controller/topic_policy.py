@@ -9,8 +9,8 @@ from sprawl.config.definitions import InvalidValueError
 from sprawl.config.delays import DELIVER_AFTER, DELIVER_TO
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.config.validation import SWITCHES
+from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.cluster_state import PROTECTION, STATE_TOPICS, is_protected
-from sprawl.metadata.features import VALIDATION, without_undelete
 from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage
 from sprawl.metadata.mirrors import FOLLOWED, LINK, LINKS_OWN
 from sprawl.metadata.records import ConfigRecord, MetadataRecord, PartitionRecord
@@ -73,7 +73,7 @@ def check_validation(
         return
     if name in STATE_TOPICS:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"{turned_on[0]}: the records of {name} have no schemas.")
-    if older := sorted(broker.id for broker in brokers if VALIDATION not in broker.features):
+    if older := sorted(broker.id for broker in brokers if not supports(broker, Capability.SCHEMA_VALIDATION)):
         raise ApiError(
             ErrorCode.INVALID_CONFIG,
             f"{turned_on[0]}: broker {', '.join(map(str, older))} runs an older version, which would take any record. "
@@ -83,7 +83,11 @@ def check_validation(
 
 def check_protection(brokers: Iterable[BrokerImage], present: Mapping[str, str], wanted: Mapping[str, str]) -> None:
     """Refuses to turn on delete protection where it would not hold. Raises `ApiError`."""
-    if _is_protected(wanted) and not _is_protected(present) and (older := without_undelete(brokers)):
+    if (
+        _is_protected(wanted)
+        and not _is_protected(present)
+        and (older := [broker.id for broker in brokers if not supports(broker, Capability.DELETE_PROTECTION)])
+    ):
         raise ApiError(
             ErrorCode.INVALID_CONFIG,
             f"{PROTECTION}: broker {', '.join(map(str, older))} runs an older version, which would delete the topic "

@@ -15,9 +15,9 @@ from typing import Final
 from sprawl.contract.deleted_topics import KeptLog
 from sprawl.controller.delay_topics import partitions_of_partner
 from sprawl.controller.topic_changes import Ground, check_new_topic_name, delete_topic
+from sprawl.metadata.capabilities import Capability, require, supports
 from sprawl.metadata.cluster_state import PROTECTION, STATE_TOPICS
 from sprawl.metadata.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
-from sprawl.metadata.features import DISKLESS, without_undelete
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
 from sprawl.metadata.mirrors import LINKS_OWN, LinkedTopic
 from sprawl.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
@@ -69,8 +69,7 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
     """Checks all that depends neither on the disks nor on a topic that has the name. Raises `ApiError`."""
     if deleted.obstacle:
         raise ApiError(ErrorCode.POLICY_VIOLATION, f"Topic '{deleted.name}' cannot be undeleted: {deleted.obstacle}.")
-    if older := without_undelete(image.brokers.values()):
-        raise ApiError(ErrorCode.UNSUPPORTED_VERSION, f"Broker {older[0]} runs an older version: upgrade it first.")
+    require(image, Capability.UNDELETE)
     if (copy := image.topics_by_id.get(deleted.id)) is not None:
         raise ApiError(
             ErrorCode.POLICY_VIOLATION,
@@ -184,7 +183,9 @@ def undelete(
 
 
 def _diskless_hosts(image: MetadataImage) -> list[int]:
-    return sorted(broker.id for broker in image.brokers.values() if broker.active and DISKLESS in broker.features)
+    return sorted(
+        broker.id for broker in image.brokers.values() if broker.active and supports(broker, Capability.DISKLESS)
+    )
 
 
 def _candidates(index: int, former: tuple[int, ...], hosts: Sequence[int]) -> tuple[int, ...]:

@@ -1,7 +1,6 @@
 """Notes the topics that wait for more replicas. `healing/healing.py` adds the replicas as nodes join.
 
 A note ends when its topic has the wanted number, can no longer be undeleted, or is given fewer replicas by an operator.
-Notes are stored like those of deleted topics, so that earlier versions carry them without effect.
 """
 
 from __future__ import annotations
@@ -17,12 +16,12 @@ from sprawl.contract.topics import WANTED_REPLICAS
 from sprawl.controller.brokers import weight_of
 from sprawl.metadata.addresses import host_label, peer_address
 from sprawl.metadata.deleted_topics import find_kept
-from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage, Move, TopicImage
-from sprawl.metadata.records import ConfigRecord
+from sprawl.metadata.image import BrokerImage, MetadataImage, Move, TopicImage
+from sprawl.metadata.notes import Notes
+from sprawl.metadata.records import MetadataRecord
 
 NOTES_AT_ONCE: Final = 100
 """Notes in one batch of the metadata log."""
-_KIND: Final = ConfigKind.BROKER_LOGGER
 
 
 class Shortage(Enum):
@@ -33,6 +32,10 @@ class Shortage(Enum):
     MACHINES = "wanted replicas"
     """The topic named no number, or `topic grow` chose it. Each machine gets one replica."""
 
+    @property
+    def notes(self) -> Notes[UUID, int]:
+        return Notes(self.value, key_type=UUID, value_type=int)
+
 
 @dataclass(frozen=True, slots=True)
 class WantedReplicas:
@@ -40,11 +43,11 @@ class WantedReplicas:
     count: int
     shortage: Shortage
 
-    def note(self) -> ConfigRecord:
-        return self._record(str(self.count))
+    def note(self) -> MetadataRecord:
+        return self.shortage.notes.put(self.topic_id, self.count)
 
-    def end(self) -> ConfigRecord:
-        return self._record(None)
+    def end(self) -> MetadataRecord:
+        return self.shortage.notes.put(self.topic_id, None)
 
     def is_over(self, image: MetadataImage) -> bool:
         topic = image.topics_by_id.get(self.topic_id)
@@ -52,25 +55,22 @@ class WantedReplicas:
             return find_kept(image, self.topic_id) is None
         return fewest_replicas(topic) >= self.count
 
-    def _record(self, value: str | None) -> ConfigRecord:
-        return ConfigRecord(resource_type=_KIND, resource_name=self.shortage.value, name=self.topic_id.hex, value=value)
-
 
 def all_wanted(image: MetadataImage) -> Iterator[WantedReplicas]:
     for shortage in Shortage:
-        for topic_id, count in image.config(_KIND, shortage.value).items():
-            yield WantedReplicas(UUID(topic_id), int(count), shortage)
+        for topic_id, count in shortage.notes.read(image).items():
+            yield WantedReplicas(topic_id, count, shortage)
 
 
 def wanted_of(image: MetadataImage, topic_id: UUID) -> Iterator[WantedReplicas]:
     for shortage in Shortage:
-        if count := image.config(_KIND, shortage.value).get(topic_id.hex):
-            yield WantedReplicas(topic_id, int(count), shortage)
+        if count := shortage.notes.get(image, topic_id):
+            yield WantedReplicas(topic_id, count, shortage)
 
 
 def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:
     """Returns the number of replicas before a recovery or a restore; 0 for a topic that lacks none of them."""
-    return int(image.config(_KIND, Shortage.RECOVERY.value).get(topic_id.hex, 0))
+    return Shortage.RECOVERY.notes.get(image, topic_id) or 0
 
 
 def fewest_replicas(topic: TopicImage) -> int:

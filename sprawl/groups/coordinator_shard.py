@@ -50,8 +50,9 @@ from sprawl.groups.share_shell import ShareCoordinators, ShareGroupShell
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams_shell import StreamsGroupShell
 from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
-from sprawl.metadata.deleted_topics import all_notes, find_kept
+from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import all_notes
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.runtime import Runtime

@@ -18,8 +18,9 @@ from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import remember_earlier_topics, remember_retention, taken_retention
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
 from sprawl.links.settings import LinkSettings, check_link_name
+from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.deleted_topics import find_kept
-from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE, without_links
+from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
 from sprawl.metadata.mirrors import (
     BEGUN,
@@ -83,12 +84,7 @@ def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) ->
     LinkSettings.of(settings)
     if image.config(ConfigKind.LINK, name):
         raise ApiError(ErrorCode.DUPLICATE_RESOURCE, f"The link {name!r} already exists.")
-    old = without_links(image.brokers.values())
-    if old:
-        raise ApiError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"Broker {', '.join(map(str, old))} runs an older version without links: upgrade it first.",
-        )
+    require(image, Capability.LINKS)
     records: list[MetadataRecord] = []
     if not image.features.get(LINKS):
         records.append(

@@ -16,11 +16,10 @@ import msgspec
 from sprawl.config.definitions import split_list
 from sprawl.contract.link_calls import MirrorGap
 from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.records import ConfigRecord, MetadataRecord
+from sprawl.metadata.notes import Notes
+from sprawl.metadata.records import MetadataRecord
 
 T = TypeVar("T")
-_KIND: Final = ConfigKind.BROKER_LOGGER
-"""The one kind of resource that version 0.1 stores and never reads. Levels of loggers are not in the metadata."""
 _SOURCE: Final = "source"
 _GAP: Final = "gap "
 _EARLIER: Final = "earlier topics "
@@ -51,7 +50,7 @@ def remember_source(image: MetadataImage, link: str, identity: SourceIdentity) -
 
 
 def forget_source(image: MetadataImage, link: str) -> list[MetadataRecord]:
-    return [fact_record(link, _SOURCE, None)] if _SOURCE in image.config(_KIND, link) else []
+    return forget_facts(image, link, (_SOURCE,))
 
 
 def gaps_of(image: MetadataImage, link: str) -> list[MirrorGap]:
@@ -80,9 +79,7 @@ def earlier_topics(image: MetadataImage, link: str) -> set[UUID]:
 
 def remember_earlier_topics(image: MetadataImage, link: str, topic_ids: Sequence[UUID]) -> list[MetadataRecord]:
     """Replaces the stored ids."""
-    facts: dict[str, tuple[UUID, ...] | None] = {
-        name: None for name in image.config(_KIND, link) if name.startswith(_EARLIER)
-    }
+    facts: dict[str, tuple[UUID, ...] | None] = dict.fromkeys(read_facts(image, link, _EARLIER, object))
     for first in range(0, len(topic_ids), _IDS_PER_FACT):
         facts[f"{_EARLIER}{first}"] = tuple(topic_ids[first : first + _IDS_PER_FACT])
     return [fact_record(link, name, ids) for name, ids in facts.items()]
@@ -98,25 +95,23 @@ def remember_retention(link: str, topic_id: UUID, retention: Mapping[str, str] |
 
 
 def read_fact(image: MetadataImage, link: str, name: str, kind: type[T]) -> T | None:
-    stored = image.config(_KIND, link).get(name)
-    return None if stored is None else msgspec.json.decode(stored, type=kind)
+    return Notes(link, str, kind).get(image, name)
 
 
 def read_facts(image: MetadataImage, link: str, prefix: str, kind: type[T]) -> dict[str, T]:
     """Returns the facts whose names begin with `prefix`, by name."""
-    stored = sorted(pair for pair in image.config(_KIND, link).items() if pair[0].startswith(prefix))
-    return {name: msgspec.json.decode(value, type=kind) for name, value in stored}
+    facts = Notes(link, str, kind, prefix).read(image)
+    return {prefix + rest: facts[rest] for rest in sorted(facts)}
 
 
 def forget_facts(image: MetadataImage, link: str, prefixes: tuple[str, ...] = ("",)) -> list[MetadataRecord]:
-    return [fact_record(link, name, None) for name in image.config(_KIND, link) if name.startswith(prefixes)]
+    return [fact_record(link, name, None) for name in Notes(link, str, str).read(image) if name.startswith(prefixes)]
 
 
 def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
     return tuple(split_list(image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")))
 
 
-def fact_record(link: str, name: str, fact: object) -> ConfigRecord:
+def fact_record(link: str, name: str, fact: object) -> MetadataRecord:
     """None forgets the fact."""
-    value = None if fact is None else msgspec.json.encode(fact).decode()
-    return ConfigRecord(resource_type=_KIND, resource_name=link, name=name, value=value)
+    return Notes(link, str, object).put(name, fact)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
 from sprawl.client.topic_client import BrokerRequests
@@ -29,6 +29,7 @@ from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, in_usu
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
 from sprawl.links.verify.results import forget_results, mark_differing
+from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import ConfigKind
 from sprawl.metadata.mirrors import MirrorState
@@ -49,10 +50,8 @@ class LinkOrders:
         secrets: LinkSecrets,
         nodes: BrokerRequests,
         ask_leader: AskLeader,
-        older_nodes: Callable[[], Sequence[int]],
     ) -> None:
         """`service` returns None while the cluster has no links."""
-        self._older_nodes = older_nodes
         self._nodes = nodes
         self.homes = HomeOrders(quorum, controller, nodes, ask_leader, runtime.clock)
         self._secrets = secrets
@@ -107,9 +106,8 @@ class LinkOrders:
         wanted = LinkSettings.of(settings)
         image = self._quorum.proposed
         await self._runtime.in_thread(wanted.check_security)
-        if wanted.sasl_mechanism == AWS_MSK_IAM and (older := self._older_nodes()):
-            why = f"Broker {', '.join(map(str, older))} runs an older version without {AWS_MSK_IAM}: upgrade it first."
-            raise ApiError(ErrorCode.UNSUPPORTED_VERSION, why)
+        if wanted.sasl_mechanism == AWS_MSK_IAM:
+            require(image, Capability.AWS_MSK_IAM)
         if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
             first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
             if reason := why_not_forwarded(await self.homes.low_ids()) if image.features.get(LINKS) else first:

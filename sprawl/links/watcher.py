@@ -21,8 +21,8 @@ from sprawl.links.facts import SourceIdentity, remember_source, source_identity
 from sprawl.links.group_settings import GroupSettingsFollower
 from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
-from sprawl.metadata.deleted_topics import all_notes
 from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.notes import all_notes
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode

@@ -16,12 +16,12 @@ from sprawl.metadata import records
 from sprawl.metadata.deleted_topics import deleted_topics
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import EVENTS_TOPIC, LOAD_TOPIC, SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind, MetadataImage
+from sprawl.metadata.notes import Notes
 from sprawl.metadata.records import ConfigRecord, MetadataRecord
 from sprawl.metadata.snapshots import records_of_image
 
 PROTECTION: Final = "sprawl.delete.protection"
-_SCHEMA_IDS: Final = "schema ids"
-"""Name of a resource among the notes. No link has this name, because of the space."""
+_SCHEMA_IDS: Final = Notes("schema ids", key_type=str, value_type=int)
 _FLOOR: Final = "floor"
 _SCHEMA_IDS_SKIPPED: Final = 1_000_000
 _LARGEST_SCHEMA_ID: Final = 2**31 - 1
@@ -181,7 +181,7 @@ def lost_names(image: MetadataImage) -> dict[str, tuple[str, ...]]:
 
 def schema_id_floor(image: MetadataImage) -> int:
     """Returns the id above which new schemas are numbered. Records may still name the ids of schemas that are lost."""
-    return int(image.config(ConfigKind.BROKER_LOGGER, _SCHEMA_IDS).get(_FLOOR, 0))
+    return _SCHEMA_IDS.get(image, _FLOOR) or 0
 
 
 def above_lost_schemas(highest_known: int) -> int:
@@ -189,6 +189,5 @@ def above_lost_schemas(highest_known: int) -> int:
     return min(highest_known + _SCHEMA_IDS_SKIPPED, (highest_known + _LARGEST_SCHEMA_ID) // 2)
 
 
-def floor_record(floor: int) -> ConfigRecord:
-    kind = ConfigKind.BROKER_LOGGER
-    return ConfigRecord(resource_type=kind, resource_name=_SCHEMA_IDS, name=_FLOOR, value=str(floor))
+def floor_record(floor: int) -> MetadataRecord:
+    return _SCHEMA_IDS.put(_FLOOR, floor)

@@ -6,8 +6,7 @@ The batch that removes a topic also notes its name, settings and replicas. Nodes
                       | ^--------------' a replica is missing
                       '--purge, or its time is over--> gone
 
-Notes are stored as settings of a kind of resource that has none in the metadata, so that earlier versions read and
-carry them without effect (decision 49). Pure: an image in, records out.
+Pure: an image in, records out.
 """
 
 from __future__ import annotations
@@ -20,11 +19,11 @@ from uuid import UUID
 import msgspec
 
 from sprawl.config.delays import target_of
-from sprawl.metadata.features import without_undelete
-from sprawl.metadata.image import NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
-from sprawl.metadata.records import ConfigRecord, MetadataRecord
+from sprawl.metadata.capabilities import Capability, brokers_without
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.notes import Notes, all_notes
+from sprawl.metadata.records import MetadataRecord
 
-_KIND: Final = ConfigKind.BROKER_LOGGER
 _RESOURCE: Final = "deleted topic "
 """Begins the names of resources. Links store facts under their own names, which have no spaces."""
 _NAME: Final = "name"
@@ -90,14 +89,9 @@ class DeletedTopic:
             yield from msgspec.json.decode(self.note[f"{_PARTITIONS}{first}"], type=list[DeletedPartition])
 
 
-def all_notes(image: MetadataImage) -> object:
-    """Returns the same object for two images if no deleted topic has changed between them."""
-    return image.configs.get(_KIND, NO_SETTINGS)
-
-
 def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics in the order of their deletion."""
-    for resource, note in image.configs.get(_KIND, {}).items():
+    for resource, note in all_notes(image).items():
         if resource.startswith(_RESOURCE):
             yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), note)
 
@@ -105,13 +99,13 @@ def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
 def ended_notes(before: MetadataImage, after: MetadataImage) -> Iterator[DeletedTopic]:
     """Yields the topics that were purged or undeleted between two images."""
     if all_notes(before) is not all_notes(after):
-        for resource in sorted(before.configs.get(_KIND, {}).keys() - after.configs.get(_KIND, {}).keys()):
+        for resource in sorted(all_notes(before).keys() - all_notes(after).keys()):
             if resource.startswith(_RESOURCE):
-                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), before.config(_KIND, resource))
+                yield DeletedTopic(UUID(resource.removeprefix(_RESOURCE)), all_notes(before)[resource])
 
 
 def find_deleted(image: MetadataImage, topic_id: UUID) -> DeletedTopic | None:
-    note = image.config(_KIND, _RESOURCE + topic_id.hex)
+    note = all_notes(image).get(_RESOURCE + topic_id.hex)
     return DeletedTopic(topic_id, note) if note else None
 
 
@@ -134,12 +128,12 @@ def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[
     else:
         note |= {_SETTING + key: value for key, value in settings.items()}
         note |= _encoded_partitions(topic)
-    return [_record(topic.id, key, value) for key, value in note.items()]
+    return [_note_of(topic.id).put(key, value) for key, value in note.items()]
 
 
 def why_not_kept(image: MetadataImage, settings: Mapping[str, str]) -> str:
     """Returns the reason why the deletion of a topic with these settings is final; empty if it can be undone."""
-    if older := without_undelete(image.brokers.values()):
+    if older := brokers_without(image, Capability.UNDELETE):
         return f"broker {', '.join(map(str, older))} ran an older version, which keeps no deleted topics"
     return why_kind_is_not_kept(settings)
 
@@ -172,18 +166,18 @@ def _encoded_partitions(topic: TopicImage) -> dict[str, str]:
 
 def mark_returning(topic_id: UUID, attempt: str | None) -> list[MetadataRecord]:
     """None ends the attempt. The topic must have a note."""
-    return [_record(topic_id, _RETURNING, attempt)]
+    return [_note_of(topic_id).put(_RETURNING, attempt)]
 
 
 def end_note(deleted: DeletedTopic) -> list[MetadataRecord]:
-    return [_record(deleted.id, key, None) for key in deleted.note]
+    return [_note_of(deleted.id).put(key, None) for key in deleted.note]
 
 
 def give_up_all(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     """Marks all kept topics as lost, because a broker of an older version deletes what it finds of them."""
     obstacle = f"broker {broker_id} has run an older version since, which keeps no deleted topics"
-    return [_record(deleted.id, _OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle]
+    return [_note_of(deleted.id).put(_OBSTACLE, obstacle) for deleted in deleted_topics(image) if not deleted.obstacle]
 
 
-def _record(topic_id: UUID, key: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=_KIND, resource_name=_RESOURCE + topic_id.hex, name=key, value=value)
+def _note_of(topic_id: UUID) -> Notes[str, str]:
+    return Notes(_RESOURCE + topic_id.hex, key_type=str, value_type=str)

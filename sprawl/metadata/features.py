@@ -6,14 +6,15 @@ take part, the levels of a new cluster, and the records that change a level.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
 from sprawl.config.topics import TRAFFIC_DROP_LEVEL
-from sprawl.metadata.image import BrokerImage, MetadataImage
+from sprawl.metadata.capabilities import Capability, require
+from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.records import FeatureLevelRecord, MetadataRecord
 from sprawl.metadata.voters import KRAFT_VERSION
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -32,8 +33,6 @@ _RELEASES: Final = [
 _RELEASE_LEVELS: Final = {name: level for level, name in enumerate(_RELEASES, 7)}
 _NEW_RECORDS: Final = (7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33)
 """Levels of `metadata.version` that changed Kafka's records. A cluster cannot be lowered below one that it has."""
-SECURITY_RECORDS_LEVEL: Final = 33
-"""The first level whose nodes read ACLs, credentials, quotas and delegation tokens in the metadata log."""
 
 _FIRST_TOPIC_SETTING: Final = "sprawl.durability"
 """The only topic setting besides Kafka's that brokers below this level know. They stop at others; later ones do not."""
@@ -48,29 +47,10 @@ STREAMS_VERSION: Final = "streams.version"
 DEAD_LETTERS_SINCE: Final = 2
 """Share groups have dead-letter queues from this level of `share.version` on."""
 
-DISKLESS: Final = "sprawl.diskless"
-"""Brokers that can lead diskless topics register with this feature."""
-
-VALIDATION: Final = "sprawl.schema.validation"
-"""Brokers that can refuse records for their schema register with this feature."""
-
-LINKS: Final = "sprawl.links"
+LINKS: Final = Capability.LINKS.feature
 """Links to other clusters. The first link turns it on, because older versions would let clients write to mirrors."""
 UNIQUE_PRODUCERS_SINCE: Final = 2
 """From this level of `sprawl.links` on, all producers of this cluster have ids that no other cluster gives out."""
-
-UNDELETE: Final = "sprawl.undelete"
-"""Brokers that obey `sprawl.delete.protection`, and keep the records of deleted topics, register with this feature."""
-
-SLOW_DISKS: Final = "sprawl.slow.disks"
-"""Brokers that can step aside for a slow disk register with this feature."""
-
-TABLE_ERASURE: Final = "sprawl.table.erasure"
-"""Brokers that obey `sprawl.table.erase.lag.ms` register with this feature."""
-_ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
-
-DELAY_LIMITS: Final = "sprawl.delay.limits"
-"""Brokers that obey `sprawl.max.delay.ms` and `sprawl.traffic.drop.level` register with this feature."""
 
 ALWAYS_ON: Final[Mapping[str, int]] = {"kraft.version": KRAFT_VERSION, "eligible.leader.replicas.version": 1}
 """Features that every cluster has had from its start, with their only level. The metadata log does not name them."""
@@ -89,13 +69,8 @@ SUPPORTED: Final[Mapping[str, tuple[int, int]]] = {
 }
 """The least and greatest level of each feature that this software has."""
 REGISTERED: Final = {
+    **{row.feature: (0, row.level) for row in Capability if row is not Capability.DISKLESS},
     **SUPPORTED,
-    VALIDATION: (0, 1),
-    UNDELETE: (0, 1),
-    SLOW_DISKS: (0, 1),
-    TABLE_ERASURE: (0, 1),
-    DELAY_LIMITS: (0, 1),
-    LINKS: (0, 2),
 }
 """The same, with features that turn themselves on. Clients cannot change their levels."""
 
@@ -163,42 +138,17 @@ check_consumer_groups = partial(_check_on, "groups of the consumer protocol", GR
 check_streams_groups = partial(_check_on, "streams groups", STREAMS_VERSION)
 
 
-def check_all_support(brokers: Iterable[BrokerImage], level: int) -> None:
-    """Refuses a change whose records some registered broker cannot read yet, because that broker would stop.
-
-    Raises `ApiError`.
-    """
-    behind = [str(each.id) for each in brokers if each.features.get(METADATA_VERSION, (0, 0))[1] < level]
-    if behind:
-        raise ApiError(
-            ErrorCode.UNSUPPORTED_VERSION,
-            f"broker {', '.join(behind)} runs an older version that cannot read this change: upgrade it first",
-        )
-
-
-def check_topic_settings(brokers: Collection[BrokerImage], names: Collection[str]) -> None:
+def check_topic_settings(image: MetadataImage, names: Collection[str]) -> None:
     """Refuses settings at which an older registered broker would stop, or that it would ignore. Raises `ApiError`."""
-    for name, feature in ((_ERASE_LAG, TABLE_ERASURE), (TRAFFIC_DROP_LEVEL, DELAY_LIMITS)):
-        if name in names and (old := [str(broker.id) for broker in brokers if feature not in broker.features]):
-            raise ApiError(
-                ErrorCode.UNSUPPORTED_VERSION,
-                f"broker {', '.join(old)} runs an older version, which would ignore {name}: upgrade it first",
-            )
+    if "sprawl.table.erase.lag.ms" in names:
+        require(image, Capability.TABLE_ERASURE)
+    if TRAFFIC_DROP_LEVEL in names:
+        require(image, Capability.TRAFFIC_DROPS)
     if any(
         name.startswith(("confluent.", "diskless.", "redpanda.", "sprawl.")) and name != _FIRST_TOPIC_SETTING
         for name in names
     ):
-        check_all_support(brokers, SECURITY_RECORDS_LEVEL)
-
-
-def without_links(brokers: Iterable[BrokerImage]) -> list[int]:
-    """Returns the ids of brokers with an older version, which know neither links nor the order of share groups."""
-    return sorted(each.id for each in brokers if each.features.get(LINKS, (0, 0))[1] < UNIQUE_PRODUCERS_SINCE)
-
-
-def without_undelete(brokers: Iterable[BrokerImage]) -> list[int]:
-    """Returns the ids of brokers with an older version, which neither protect topics nor keep deleted ones."""
-    return sorted(broker.id for broker in brokers if UNDELETE not in broker.features)
+        require(image, Capability.OWN_TOPIC_SETTINGS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -39,6 +39,7 @@ CLUSTER_WIDE: Final = ""
 TopicIdPartition = tuple[UUID, int]
 """A partition: the id of its topic, and its index."""
 NO_SETTINGS: Final[Mapping[str, str]] = MappingProxyType({})
+NO_RESOURCES: Final[Mapping[str, Mapping[str, str]]] = MappingProxyType({})
 
 
 def is_own_topic(name: str | None, is_internal: bool) -> bool:
@@ -52,7 +53,7 @@ class ConfigKind(IntEnum):
     TOPIC = 2
     BROKER = 4
     BROKER_LOGGER = 8
-    """Levels of loggers are not stored. The metadata has deleted topics, facts of links and schema ids here."""
+    """Levels of loggers are not stored. The metadata has its notes here (`notes.py`)."""
     CLIENT_METRICS = 16
     GROUP = 32
     LINK = 64

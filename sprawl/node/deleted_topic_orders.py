@@ -46,17 +46,17 @@ from sprawl.controller.undeletion import (
     undelete,
 )
 from sprawl.events.event_log import Audit
+from sprawl.metadata.capabilities import Capability, brokers_without
 from sprawl.metadata.deleted_topics import (
     DeletedTopic,
-    all_notes,
     deleted_topics,
     end_note,
     find_deleted,
     give_up_all,
     mark_returning,
 )
-from sprawl.metadata.features import without_undelete
 from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.notes import all_notes
 from sprawl.metadata.records import MetadataRecord
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
@@ -265,7 +265,7 @@ class DeletedTopicOrders:
     async def _tend(self) -> None:
         """Purges topics whose time is over, and removes the marks of failed attempts. Raises `ApiError`."""
         image = self._quorum.proposed
-        if (older := without_undelete(image.brokers.values())) and give_up_all(image, older[0]):
+        if (older := brokers_without(image, Capability.UNDELETE)) and give_up_all(image, older[0]):
             await self._controller.commit(lambda ground: give_up_all(ground.image, older[0]))
         oldest_ms = self._runtime.clock.expiry_ms() - self._controller.ground().broker.sprawl_deleted_topic_retention_ms
         if all_notes(image) is self._idle_notes and oldest_ms < self._earliest_ms:

@@ -240,7 +240,6 @@ class LinksFeature(NodeFeature):
                 self._secrets(),
                 NodeLane(self._metadata.topic_dependencies, _LANE, _ORDER_SECONDS),
                 self._ask_leader,
-                lambda: sorted(number for number, version in node.versions().items() if version.startswith("0.1.")),
             )
         return self._orders
 

@@ -25,7 +25,8 @@ from sprawl.handlers.forwarder import Forwarder
 from sprawl.handlers.log_dirs import LogDirHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.produce import CheckSchemas, PassOn, ProduceHandlers
-from sprawl.metadata.features import DISKLESS, REGISTERED
+from sprawl.metadata.capabilities import Capability
+from sprawl.metadata.features import REGISTERED
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -137,7 +138,9 @@ class RecordsFeature(NodeFeature):
             node.listeners.images(),
             (uuid_of(identity.directory_id),),
             node.config.broker_rack,
-            {**REGISTERED, DISKLESS: (0, 1)} if node.config.diskless_storage_system_enable else REGISTERED,
+            {**REGISTERED, Capability.DISKLESS.feature: (0, 1)}
+            if node.config.diskless_storage_system_enable
+            else REGISTERED,
         )
 
     def _broker_epoch(self, broker_id: int) -> int | None:

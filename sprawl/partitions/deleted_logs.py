@@ -8,8 +8,9 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.deleted_topics import all_notes, deleted_topics, find_kept
+from sprawl.metadata.deleted_topics import deleted_topics, find_kept
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import all_notes
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.manager import LogManager

@@ -17,8 +17,9 @@ from itertools import zip_longest
 from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.deleted_topics import all_notes, find_kept
+from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import all_notes
 from sprawl.metadata.voters import NOBODY
 from sprawl.runtime.pauses import pause_after
 from sprawl.transactions.metadata import (

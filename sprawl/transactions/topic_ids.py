@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.features import without_undelete
+from sprawl.metadata.capabilities import Capability, brokers_without
 from sprawl.metadata.image import MetadataImage
 from sprawl.transactions.metadata import TransactionPartition
 from sprawl_protocol.primitives import NO_ID
@@ -23,7 +23,7 @@ WireName = Callable[[TransactionPartition], str]
 
 
 def wire_names(image: MetadataImage) -> WireName:
-    knows_ids = not without_undelete(image.brokers.values())
+    knows_ids = not brokers_without(image, Capability.TRANSACTION_TOPIC_IDS)
 
     def wire_name(partition: TransactionPartition) -> str:
         name = present_name(image, partition)

@@ -247,7 +247,7 @@ async def test_acls_wait_until_all_brokers_can_read_them() -> None:
     class Quorum:
         proposed = MetadataImage("cluster", brokers={2: old})
 
-    with pytest.raises(ApiError, match="broker 2 runs an older version") as refusal:
+    with pytest.raises(ApiError, match="Broker 2 runs an older version") as refusal:
         await AclChanges(cast(Any, Quorum()), cast(Any, None)).create([cast(AclEntry, None)])
     assert refusal.value.code is ErrorCode.UNSUPPORTED_VERSION
 

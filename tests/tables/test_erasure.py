@@ -11,7 +11,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.tables import check_table
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.features import REGISTERED, SUPPORTED, check_topic_settings
-from sprawl.metadata.image import BrokerImage
+from sprawl.metadata.image import BrokerImage, MetadataImage
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables import tombstones
@@ -178,6 +178,6 @@ def test_setting_is_refused_where_it_would_erase_nothing():
     with pytest.raises(ApiError, match=r"needs cleanup\.policy=compact"):
         check_table(TopicConfig.of({SETTING: "60000"}, BrokerConfig()), BrokerConfig(), internal=False, before=None)
     new = BrokerImage(1, (), None, 0, fenced=False, incarnation=None, features=REGISTERED)
-    check_topic_settings([new], [SETTING])
-    with pytest.raises(ApiError, match="broker 2 runs an older version, which would ignore"):
-        check_topic_settings([new, replace(new, id=2, features=SUPPORTED)], [SETTING])
+    check_topic_settings(MetadataImage("c", brokers={1: new}), [SETTING])
+    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would ignore"):
+        check_topic_settings(MetadataImage("c", brokers={1: new, 2: replace(new, id=2, features=SUPPORTED)}), [SETTING])

@@ -113,7 +113,7 @@ def forget_results(image: MetadataImage, link: str, topics: Iterable[str]) -> li
 
 
 def accepted_of(image: MetadataImage, link: str) -> set[str]:
-    return set(read_facts(image, link, _ACCEPTED, str))
+    return set(read_facts(image, link, _ACCEPTED, object))
 
 
 def accept(link: str, findings: Iterable[LinkFinding]) -> list[MetadataRecord]:
