@@ -5,15 +5,27 @@ Uses MurmurHash 2 with 32 bits (Austin Appleby, public domain) and Kafka's seed.
 
 from __future__ import annotations
 
+import zlib
 from typing import Final
 
 _SEED: Final = 0x9747B28C
 _M: Final = 0x5BD1E995
+_FNV_OFFSET: Final = 0x811C9DC5
+_FNV_PRIME: Final = 0x01000193
 _32: Final = 0xFFFFFFFF
 
 
 def partition_of(key: bytes, partitions: int) -> int:
     return (murmur2(key) & 0x7FFFFFFF) % partitions
+
+
+def usual_partitions(key: bytes, count: int) -> list[int]:
+    """Returns the partitions that the producers of Java, librdkafka and Sarama choose for a key."""
+    fnv = _FNV_OFFSET
+    for byte in key:
+        fnv = (fnv ^ byte) * _FNV_PRIME & 0xFFFFFFFF
+    signed = fnv - (fnv >> 31 << 32)
+    return list(dict.fromkeys((partition_of(key, count), zlib.crc32(key) % count, abs(signed) % count)))
 
 
 def murmur2(data: bytes) -> int:

@@ -39,7 +39,7 @@ from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
 from sprawl.tiers.restore_adoption import adopt, marker_etag
-from sprawl.tiers.restore_directory import Restored, build_directory
+from sprawl.tiers.restore_directory import Restored, build_directory, restored_settings
 from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.errors import ProtocolError
@@ -89,6 +89,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     }
     groups = restore_groups(backup.groups, ends, now_ms)
     report = _summary(plan, groups, lost, 1 + len(request.others))
+    report.setting_notes = restored_settings(plan).report
     report.grown_topics = list(there.grown_topics)
     report.state = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
     if request.execute:

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from importlib import import_module
 from pkgutil import iter_modules
 from typing import Final
 
 from sprawl import alerts
-from sprawl.alerts.rule import AlertRule
+from sprawl.alerts.brokers import not_started
+from sprawl.alerts.rule import AlertKind, AlertRule, WatchedNode
+from sprawl.contract.alerts import Alert
 
 
 def _declared() -> dict[str, AlertRule]:
@@ -22,3 +24,19 @@ def _declared() -> dict[str, AlertRule]:
 
 
 RULES: Final[Mapping[str, AlertRule]] = _declared()
+
+
+class NodeConditions:
+    """The conditions of one node, which its `Watch` evaluates."""
+
+    def __init__(self) -> None:
+        self._conditions = {rule.kind: rule.new_condition() for rule in RULES.values()}
+
+    def of_start(self, watch: WatchedNode, node: int) -> Iterator[tuple[Alert, float]]:
+        return self._holding([not_started.kind], watch, node)
+
+    def of_node(self, watch: WatchedNode, node: int) -> Iterator[tuple[Alert, float]]:
+        return self._holding(self._conditions, watch, node)
+
+    def _holding(self, kinds: Iterable[AlertKind], watch: WatchedNode, node: int) -> Iterator[tuple[Alert, float]]:
+        return ((kind.alert(node, held), kind.after) for kind in kinds for held in self._conditions[kind](watch))

@@ -9,10 +9,10 @@ from typing import Annotated, Final
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
-from sprawl.config.delays import DELIVER_TO, target_of
+from sprawl.config.delays import DELIVER_TO
 from sprawl.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.contract.fields import Spec
-from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.own_settings import topic_settings
 
 _SECONDS: Final = 9.0
 """Three such waits fit into the time that commands give a request."""
@@ -36,7 +36,7 @@ class DelayRoutes(HttpRoutes):
     async def _due(self, call: ApiCall, topic: str, most: int, *, now: bool) -> DueRecords:
         cluster = self._cluster
         count = len(cluster.visible.one(call.caller, topic).topic.partitions)
-        target = target_of(cluster.services.image().config(ConfigKind.TOPIC, topic))
+        target = topic_settings(cluster.services.image(), topic).delivers_to
         if not target:
             raise Problem(409, f"{topic} is no delay topic: it has no setting {DELIVER_TO}")
         until = cluster.runtime.clock.monotonic() + _SECONDS

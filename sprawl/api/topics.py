@@ -12,7 +12,6 @@ from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, PathNumber, route
 from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import TopicHealth
-from sprawl.config.delays import target_of
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.cures import UnreadWarning
 from sprawl.contract.fields import Spec
@@ -35,7 +34,8 @@ from sprawl.contract.topics import (
     TopicSelection,
     TopicSummary,
 )
-from sprawl.metadata.image import ConfigKind, TopicImage
+from sprawl.metadata.image import TopicImage
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.objects.errors import StoreError
 from sprawl.operations.layout import Placed
 from sprawl.operations.partitions import set_replicas
@@ -113,7 +113,7 @@ class TopicRoutes(HttpRoutes):
             replication_factor=summary.replicas,
             leaderless_partitions=health.leaderless,
             under_replicated_partitions=health.under_replicated,
-            delivers_to=target_of(cluster.services.image().config(ConfigKind.TOPIC, topic)) or UNSET,
+            delivers_to=topic_settings(cluster.services.image(), topic).delivers_to or UNSET,
         )
         add_traits(cluster, call.caller, details)
         return details
@@ -148,7 +148,7 @@ class TopicRoutes(HttpRoutes):
     ) -> list[PartitionDetails]:
         """Partitions of a topic, with their first and next offsets."""
         placed = await _placed(self._cluster.visible.one(call.caller, topic).topic, first, first + limit)
-        is_diskless = self._cluster.services.image().is_diskless(topic)
+        is_diskless = topic_settings(self._cluster.services.image(), topic).is_diskless
         rows = await describe_partitions(self._cluster.of(call.caller), placed, is_diskless=is_diskless)
         return [_partition_details(row) async for row in in_turns(rows)]
 
@@ -215,7 +215,7 @@ class TopicContentRoutes(HttpRoutes):
         """The Apache Iceberg table of the topic, and a query that reads it."""
         services = self._cluster.services
         self._cluster.visible.one(call.caller, topic)  # raises a problem if the caller may not see the topic
-        config = TopicConfig.accepted(services.image().config(ConfigKind.TOPIC, topic), services.present())
+        config = services.settings.topic(services.image(), topic)
         if config.sprawl_table_mode == "off" or services.tables.service is None:
             return TableOfTopic(config.sprawl_table_mode)
         try:

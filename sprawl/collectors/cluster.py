@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
-from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage
+from sprawl.metadata.image import MetadataImage, PartitionImage
+from sprawl.metadata.own_settings import topics_that_set
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.reporting.metrics import Registry, Rows
 
@@ -118,13 +119,11 @@ def _leaderless(image: MetadataImage) -> list[PartitionImage]:
 
 def _too_few_replicas(image: MetadataImage) -> dict[str, tuple[int, int]]:
     found: dict[str, tuple[int, int]] = {}
-    for name in image.configured(ConfigKind.TOPIC):
-        least, topic = image.config(ConfigKind.TOPIC, name).get("min.insync.replicas"), image.topics.get(name)
-        if least is None or topic is None:
-            continue
-        width = min((len(each.replicas) for each in topic.partitions), default=int(least))
-        if int(least) > width:
-            found[name] = int(least), width
+    for topic, own in topics_that_set(image, "min.insync.replicas"):
+        least = own.min_insync_replicas or 1
+        width = min((len(partition.replicas) for partition in topic.partitions), default=least)
+        if least > width:
+            found[topic.name] = least, width
     return found
 
 

@@ -27,7 +27,8 @@ from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.own_settings import group_settings
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.reporting.metrics import Registry
 from sprawl.runtime import Clock
@@ -190,8 +191,8 @@ class GroupHealth:
             lag.seconds is None or lag.seconds >= BEHIND_SECONDS for lags in partitions.values() for lag in lags
         )
         is_share = isinstance(group, ShareGroup)
-        own_limit = self._image().config(ConfigKind.GROUP, name).get(MAX_DELAY)
-        limit_ms = self._max_delay_ms if own_limit is None else int(own_limit)
+        own = group_settings(self._image(), name)
+        limit_ms = own.get(MAX_DELAY, self._max_delay_ms)
         clients = self._judges[name].clients
         return GroupFacts(
             now=now,
@@ -206,7 +207,7 @@ class GroupHealth:
             or (isinstance(group, ClassicGroup) and group.protocol_name == _STREAMS_ASSIGNOR),
             chooses_partitions=not is_share and group.protocol_type not in SUBSCRIBING,
             limit_seconds=None if limit_ms < 0 else limit_ms / 1000,
-            has_own_limit=own_limit is not None,
+            has_own_limit=MAX_DELAY in own.values,
             committers=committers,
             journal=self._clients.journal(name, clients),
             positions=self._clients.positions(self._fetched_topics.get(name, ()), clients),

@@ -13,11 +13,8 @@ from asyncio.tasks import sleep
 from collections import Counter as Counts
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
-from sprawl.alerts.brokers import not_started
-from sprawl.alerts.catalog import RULES
-from sprawl.alerts.rule import AlertKind
 from sprawl.collectors.cluster import ClusterMetrics
 from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.collectors.group_health import GroupHealth
@@ -60,6 +57,16 @@ _LAGS_PER_GROUP: Final = 2
 """The verdict on a group takes as long as so many further partitions."""
 
 
+HoldingAlerts = Iterable[tuple[Alert, float]]
+"""The alerts whose conditions hold now, each with the seconds after which it fires."""
+
+
+class WatchRules(Protocol):
+    def of_start(self, watch: Watch, node: int) -> HoldingAlerts: ...
+
+    def of_node(self, watch: Watch, node: int) -> HoldingAlerts: ...
+
+
 class Watch:
     """Measures a node. The conditions in `sprawl.alerts` read its public attributes, `services` above all."""
 
@@ -67,6 +74,7 @@ class Watch:
         self,
         registry: Registry,
         runtime: Runtime,
+        rules: WatchRules,
         loop_use: Callable[[], LoopUse] = LoopUse,
         certificates: Callable[[], Mapping[str, float]] = dict,
         refused_certificates: Callable[[], Mapping[str, str]] = dict,
@@ -84,7 +92,7 @@ class Watch:
         self.start_step = ""
         """Step for which the start of this node waits; empty once clients are served."""
         self.harm: Mapping[HarmKind, Sequence[ActiveCondition]] = dict.fromkeys(HarmKind, ())
-        self._conditions = {rule.kind: rule.new_condition() for rule in RULES.values()}
+        self._rules = rules
         self._audible = AudibleAlerts()
         self._webhook: Webhook | None = None
         self.client_metrics_export: ClientMetricsExport | None = None
@@ -193,7 +201,7 @@ class Watch:
         while True:
             await sleep(LOOK_SECONDS)
             self.start_step = step()
-            self._report(self._evaluate([not_started.kind]))
+            self._report(self._evaluate(self._rules.of_start))
 
     def start(self, otel: OtelExport | None = None) -> None:
         """Starts the tasks, but none before `installed`. Call it once clients are served."""
@@ -201,7 +209,7 @@ class Watch:
             self._starting.cancel()
             self._starting = None
             self.start_step = ""
-            self._report(self._evaluate([not_started.kind]))
+            self._report(self._evaluate(self._rules.of_start))
         if self._installed:
             self._tasks.append(asyncio.create_task(self._run(), name="watch"))
             self._tasks.append(asyncio.create_task(self.traffic_drops.run(), name="traffic of topics"))
@@ -232,16 +240,15 @@ class Watch:
         clock = self._runtime.clock
         self.harm = self.services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000)
         self.filling.note(clock.monotonic(), self.free_bytes())
-        changes = self._evaluate(self._conditions)
+        changes = self._evaluate(self._rules.of_node)
         self.services.diagnosis.alerts = self.alerts.firing
         self._report(changes)
         for change in changes:
             self._record(change)
 
-    def _evaluate(self, kinds: Iterable[AlertKind]) -> list[AlertState]:
+    def _evaluate(self, holding: Callable[[Watch, int], HoldingAlerts]) -> list[AlertState]:
         node = self.services.identity.node_id if self._installed else -1
-        holding = ((kind.alert(node, held), kind.after) for kind in kinds for held in self._conditions[kind](self))
-        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding)
+        return self.alerts.evaluate(self._runtime.clock.monotonic(), holding(self, node))
 
     async def _measure_groups(self) -> None:
         """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""

@@ -11,7 +11,8 @@ import builtins
 import dataclasses
 import inspect
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Any, Final
@@ -137,11 +138,20 @@ class Definition:
 
     def parse(self, text: str) -> Value:
         """The typed value of `text`. Raises `InvalidValueError`."""
-        value = _parse(self.type, text)
+        value = parse_value(self.type, text)
         if self.allowed is not None and not self.allowed.test(value):
             reason = "" if self.allowed.problem is None else f": {self.allowed.problem(value)}"
             raise InvalidValueError(f"must be {self.allowed.words}{reason}")
         return value
+
+
+def canonical(definitions: Mapping[str, Definition], texts: Mapping[str, str]) -> dict[str, str]:
+    """Returns each value in its one spelling, such as `true` for ` True`. Unknown keys and invalid values stay."""
+    spelled = dict(texts)
+    for name in texts.keys() & definitions.keys():
+        with suppress(InvalidValueError):
+            spelled[name] = text_of(parse_value(definitions[name].type, texts[name])) or ""
+    return spelled
 
 
 def text_of(value: Value) -> str | None:
@@ -168,7 +178,8 @@ _INTEGER: Final = re.compile(r"[+-]?[0-9]{1,20}", re.ASCII)
 _DECIMAL: Final = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?", re.ASCII)
 
 
-def _parse(kind: ConfigType, text: str) -> Value:
+def parse_value(kind: ConfigType, text: str) -> Value:
+    """Parses by the type alone. Raises `InvalidValueError`."""
     if kind in _LIMITS:
         low, high = _LIMITS[kind]
         if not _INTEGER.fullmatch(text.strip()):

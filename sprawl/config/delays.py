@@ -13,5 +13,5 @@ PROGRESS_GROUP: Final = "sprawl-delays-"
 
 
 def target_of(settings: Mapping[str, str]) -> str:
-    """Returns the topic that gets the records; empty for all topics but delay topics."""
-    return settings.get(DELIVER_TO, "")
+    """Returns the target in settings that a client sent or a broker described; empty for all but delay topics."""
+    return settings.get(DELIVER_TO, "").strip()

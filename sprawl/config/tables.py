@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.definitions import BOOLEAN, STRING, setting
-from sprawl.extras import install_advice
-from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
-    from sprawl.config.broker import BrokerConfig
-    from sprawl.config.topics import TopicConfig
+    pass
 
 TABLES_FILE: Final = "tables.json"
 """File in the data directory that lists the tables that are deleted together with their topics."""
+TABLE_MODE: Final = "sprawl.table.mode"
 OTHER_TABLES: Final = ("automq.table.topic.", "redpanda.iceberg.")
 """Beginnings of the same settings in other products."""
 _TYPES: Final = {
@@ -89,32 +86,6 @@ def column_problem(text: str) -> str:
     return ""
 
 
-def has_table(given: Mapping[str, str]) -> bool:
-    """`given` are the settings of a topic."""
-    return given.get("sprawl.table.mode", "off") != "off"
-
-
 def can_write_tables() -> bool:
     """Returns True if the libraries of the extra are installed. Arrow takes 170 MB."""
     return all(find_spec(module) is not None for module in ("fastavro", "pyarrow"))
-
-
-def check_table(config: TopicConfig, broker: BrokerConfig, *, internal: bool, before: TopicConfig | None) -> None:
-    """Checks that the topic can get a table, and raises `ApiError` otherwise. An existing table can stay."""
-    if config.sprawl_table_erase_lag_ms >= 0 and not config.compacts:
-        raise ApiError(
-            ErrorCode.INVALID_CONFIG,
-            "sprawl.table.erase.lag.ms needs cleanup.policy=compact, because only compacted topics have tombstones. "
-            "For other topics, set sprawl.table.retention.ms.",
-        )
-    if config.sprawl_table_mode == "off" or (before is not None and before.sprawl_table_mode != "off"):
-        return
-    problem = ""
-    if internal:
-        problem = "internal topics have no tables."
-    elif not can_write_tables():
-        problem = f"it needs an extra on every node: {install_advice('tables')}."
-    elif broker.seeds and not broker.table_url:
-        problem = "several nodes need a common place for tables: set sprawl.table.url on every node."
-    if problem:
-        raise ApiError(ErrorCode.INVALID_CONFIG, f"sprawl.table.mode={config.sprawl_table_mode}: {problem}")

@@ -476,31 +476,18 @@ class TopicConfig(_Derives):
     @classmethod
     def of(cls, overrides: Mapping[str, str], broker: TopicDefaults | None = None) -> TopicConfig:
         """The topic's own values over the broker's. Raises `ApiError(INVALID_CONFIG)`."""
-        values = dict(_defaults(broker))
-        for name, text in overrides.items():
-            values[attribute(name)] = _parse(name, text)
-        config = cls(**values)
-        if config.min_compaction_lag_ms > config.max_compaction_lag_ms:
-            raise ApiError(
-                ErrorCode.INVALID_CONFIG,
-                f"min.compaction.lag.ms ({config.min_compaction_lag_ms}) is above "
-                f"max.compaction.lag.ms ({config.max_compaction_lag_ms}).",
-            )
-        return config
+        return cls.over({name: parse_topic_setting(name, text) for name, text in overrides.items()}, broker)
 
     @classmethod
     def accepted(cls, overrides: Mapping[str, str], broker: TopicDefaults) -> TopicConfig:
-        """As `of`, for values that the cluster has accepted before. Never raises.
+        """As `of`, for values that a cluster has accepted before. Never raises."""
+        return cls.over(accepted_values(overrides), broker)
 
-        The broker's defaults may have changed since, and contradict them. Values that this version does not allow are
-        left out."""
-        values = dict(_defaults(broker))
-        for name, text in overrides.items():
-            try:
-                values[attribute(name)] = _parse(name, text)
-            except ApiError as problem:
-                log.error("a topic's setting is ignored, and its default applies: %s", problem.message)
-        return cls(**values)
+    @classmethod
+    def over(cls, values: Mapping[str, Any], broker: TopicDefaults | None) -> TopicConfig:
+        """Puts parsed values over the broker's defaults."""
+        defaults = {} if broker is None else broker.topic_defaults
+        return cls(**{**defaults, **{attribute(name): value for name, value in values.items()}})
 
     def value_of(self, name: str) -> Any:
         return getattr(self, attribute(name))
@@ -570,6 +557,18 @@ class TopicDefaults:
     unclean_leader_election_enable: bool = _default("unclean.leader.election.enable")
     sprawl_durability: Durability = _default("sprawl.durability")
 
+    @cached_property
+    def topic_defaults(self) -> Mapping[str, Any]:
+        """The first value that is set among the synonyms of each topic key, by the attribute of `TopicConfig`."""
+        values: dict[str, Any] = {}
+        for name, definition in TOPIC_DEFINITIONS.items():
+            for synonym in definition.synonyms:
+                value = synonym.convert(getattr(self, attribute(synonym.name)))
+                if value is not None:
+                    values[attribute(name)] = value
+                    break
+        return values
+
 
 def _synonyms(topic_key: str) -> tuple[Synonym, ...]:
     """The broker's keys that give a topic key its default. The unit of some is in their names."""
@@ -583,7 +582,8 @@ TOPIC_DEFINITIONS: Final[Mapping[str, Definition]] = {
 """Every topic key, by name."""
 
 
-def _parse(name: str, text: str) -> Any:
+def parse_topic_setting(name: str, text: str) -> Any:
+    """Raises `ApiError(INVALID_CONFIG)`."""
     definition = TOPIC_DEFINITIONS.get(name)
     if definition is None:
         near = difflib.get_close_matches(name, TOPIC_DEFINITIONS, n=1)
@@ -606,15 +606,12 @@ def _throttle_list(items: tuple[str, ...]) -> bool:
     return all(len(pair := item.split(":")) == 2 and pair[0].isdecimal() and pair[1].isdecimal() for item in items)
 
 
-def _defaults(broker: TopicDefaults | None) -> Mapping[str, Any]:
-    """Returns the broker's defaults for topics: the first value that is set among the synonyms of each key."""
-    if broker is None:
-        return {}
-    values: dict[str, Any] = {}
-    for name, definition in TOPIC_DEFINITIONS.items():
-        for synonym in definition.synonyms:
-            value = synonym.convert(getattr(broker, attribute(synonym.name)))
-            if value is not None:
-                values[attribute(name)] = value
-                break
+def accepted_values(texts: Mapping[str, str]) -> dict[str, Any]:
+    """Parses stored settings. Leaves out values that this version does not allow."""
+    values = {}
+    for name, text in texts.items():
+        try:
+            values[name] = parse_topic_setting(name, text)
+        except ApiError as problem:
+            log.error("a topic's setting is ignored, and its default applies: %s", problem.message)
     return values

@@ -62,5 +62,7 @@ class RestoreReport(Struct):
     commits_drawn_back: Sequence[DrawnBack]
     damages: list[str]
     partitions: list[RestoredPartitionRow]
+    setting_notes: Sequence[str] = ()
+    """The rules of topics that restored settings break, each with its adjustment."""
     grown_topics: Sequence[str] = ()
     state: Sequence[RestoredStateRow] = ()

@@ -17,9 +17,11 @@ from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.deleted_topics import give_up_all
 from sprawl.metadata.features import SUPPORTED
 from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, ListenerImage, MetadataImage
+from sprawl.metadata.own_settings import (
+    setting_records,
+)
 from sprawl.metadata.records import (
     BrokerRegistrationChangeRecord,
-    ConfigRecord,
     MetadataRecord,
     UnregisterBrokerRecord,
 )
@@ -107,8 +109,9 @@ def _first_step(image: MetadataImage, broker_id: int) -> list[MetadataRecord]:
     return [own_setting(broker_id, RAMP, str(RAMP_STEP_PERCENT))]
 
 
-def own_setting(broker_id: int, key: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=ConfigKind.BROKER, resource_name=str(broker_id), name=key, value=value)
+def own_setting(broker_id: int, key: str, value: str | None) -> MetadataRecord:
+    (record,) = setting_records(ConfigKind.BROKER, str(broker_id), {key: value})
+    return record
 
 
 def unfence(image: MetadataImage, broker_id: int, epoch: int, rules_of: RulesOf) -> list[MetadataRecord]:

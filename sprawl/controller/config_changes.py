@@ -1,7 +1,8 @@
 """Decisions on settings: what a change comes to, and whether the outcome may be.
 
 Pure: an image and changes in, records out, or an `ApiError`. The outcome is checked as a whole, so that settings which
-contradict each other are refused whichever of them is set last.
+contradict each other are refused whichever of them is set last. `inherited` are the settings below the resource's own:
+the static ones for a broker, and the brokers' settings in force for any other resource.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ from sprawl.config.definitions import (
     ConfigType,
     Definition,
     InvalidValueError,
+    canonical,
     split_list,
     text_of,
 )
@@ -24,17 +26,17 @@ from sprawl.config.groups import GROUP_DEFINITIONS, MAX_DELAY, validate_group_co
 from sprawl.config.ignored_settings import custom_definition, inert_definitions
 from sprawl.config.listeners import TLS_STORES, plain_key
 from sprawl.config.share_groups import KEY_ORDER, RELEASE_BACKOFF_MODE
-from sprawl.config.tables import check_table
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS, check_client_metrics_config
-from sprawl.config.tiers import check_tier
-from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
-from sprawl.controller.delay_topics import check_delay_settings, kept_delay_settings
-from sprawl.controller.topic_policy import check_protection, check_validation, without_repeated_defaults
+from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.controller.topic_rules.gate import admit, settings_to_keep, without_repeated_defaults
+from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.metadata.capabilities import Capability, require
-from sprawl.metadata.features import check_topic_settings
-from sprawl.metadata.image import CLUSTER_WIDE, INTERNAL_TOPICS, ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import check_mirror_settings, kept_settings
-from sprawl.metadata.records import ConfigRecord, MetadataRecord
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
+from sprawl.metadata.own_settings import (
+    changes_between,
+    setting_records,
+)
+from sprawl.metadata.records import MetadataRecord
 from sprawl.metadata.settings import obeys
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -44,8 +46,6 @@ _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {
     ConfigKind.GROUP: GROUP_DEFINITIONS,
     ConfigKind.CLIENT_METRICS: CLIENT_METRICS_DEFINITIONS,
 }
-_DISKLESS: Final = "diskless.enable"
-"""A diskless topic stays one if AlterConfigs does not name this. Otherwise tools that set one value would fail."""
 _GROUP_CAPABILITIES: Final = {
     KEY_ORDER: Capability.KEY_ORDER,
     RELEASE_BACKOFF_MODE: Capability.RELEASE_BACKOFF,
@@ -88,7 +88,7 @@ def definition_of(kind: ConfigKind, name: str) -> Definition | None:
 
 
 def alter(
-    image: MetadataImage, static: BrokerConfig, target: ConfigTarget, changes: Iterable[ConfigChange]
+    image: MetadataImage, inherited: BrokerConfig, target: ConfigTarget, changes: Iterable[ConfigChange]
 ) -> list[MetadataRecord]:
     """Change some settings, leave the others (KIP-339). Raises `ApiError`."""
     _check_exists(image, target)
@@ -99,20 +99,17 @@ def alter(
             wanted.pop(change.name, None)
         else:
             wanted[change.name] = value
-    return _records(image, static, target, wanted)
+    return _records(image, inherited, target, wanted)
 
 
 def replace_all(
-    image: MetadataImage, static: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
+    image: MetadataImage, inherited: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
 ) -> list[MetadataRecord]:
     """Sets `wanted`, and resets all other settings to their defaults (AlterConfigs). Raises `ApiError`."""
     _check_exists(image, target)
-    present = image.config(target.kind, target.name)
-    if target.kind is ConfigKind.TOPIC and present.get(_DISKLESS) == "true":
-        wanted = {_DISKLESS: "true", "remote.storage.enable": "true", **wanted}
     if target.kind is ConfigKind.TOPIC:
-        wanted = {**kept_settings(present), **kept_delay_settings(present), **wanted}
-    return _records(image, static, target, wanted)
+        wanted = {**settings_to_keep(JudgedTopic.present(image, inherited, target.name)), **wanted}
+    return _records(image, inherited, target, wanted)
 
 
 def without_effect(target: ConfigTarget, names: Iterable[str]) -> dict[str, str]:
@@ -163,44 +160,30 @@ def _check_exists(image: MetadataImage, target: ConfigTarget) -> None:
 
 
 def _records(
-    image: MetadataImage, static: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
+    image: MetadataImage, inherited: BrokerConfig, target: ConfigTarget, wanted: Mapping[str, str]
 ) -> list[MetadataRecord]:
     wanted = {name: value.strip() for name, value in wanted.items()}
     present = image.config(target.kind, target.name)
-    if target.kind is ConfigKind.TOPIC:
-        wanted = without_repeated_defaults(static, present, wanted)
-    if target.kind is ConfigKind.CLIENT_METRICS:
-        for key, value in wanted.items():
-            check_client_metrics_config(key, value)
-    else:
-        checks = {ConfigKind.TOPIC: _check_topic, ConfigKind.BROKER: _check_broker, ConfigKind.GROUP: _check_group}
-        checks[target.kind](image, static, target.name, wanted)
-    changed = {name: value for name, value in wanted.items() if present.get(name) != value}
-    for name, value in changed.items():
-        if len(value.encode()) > _BYTES_MOST:
+    for name, value in wanted.items():
+        if value != present.get(name) and len(value.encode()) > _BYTES_MOST:
             raise ApiError(ErrorCode.INVALID_CONFIG, f"The value of {name} would exceed {_BYTES_MOST} bytes.")
-    gone = dict.fromkeys(name for name in present if name not in wanted)
-    return [
-        ConfigRecord(resource_type=target.kind, resource_name=target.name, name=name, value=value)
-        for name, value in {**changed, **gone}.items()
-    ]
+    match target.kind:
+        case ConfigKind.TOPIC:
+            before = JudgedTopic.present(image, inherited, target.name)
+            wanted = without_repeated_defaults(inherited, before.own, wanted)
+            return admit(before, before.changed(changes_between(present, wanted)), Actor.CLIENT).records
+        case ConfigKind.GROUP:
+            wanted = canonical(GROUP_DEFINITIONS, wanted)
+            _check_group(image, inherited, target.name, wanted)
+        case ConfigKind.BROKER:
+            _check_broker(image, inherited, target.name, wanted)
+        case _:
+            for name, value in wanted.items():
+                check_client_metrics_config(name, value)
+    return setting_records(target.kind, target.name, changes_between(present, wanted))
 
 
-def _check_topic(image: MetadataImage, static: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
-    internal = name in INTERNAL_TOPICS
-    present = image.config(ConfigKind.TOPIC, name)
-    check_mirror_settings(name, present, wanted)
-    check_delay_settings(image, name, present, wanted)
-    check_topic_settings(image, wanted.keys() - present.keys())
-    check_validation(image.brokers.values(), name, present, wanted)
-    check_protection(image.brokers.values(), present, wanted)
-    before = TopicConfig.accepted(present, static)
-    config = TopicConfig.of(wanted, static)
-    check_tier(config, static, internal=internal, before=before)
-    check_table(config, static, internal=internal, before=before)
-
-
-def _check_broker(image: MetadataImage, static: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
+def _check_broker(image: MetadataImage, inherited: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
     found = {key: definition_of(ConfigKind.BROKER, key) for key in wanted}
     unknown = sorted(key for key, definition in found.items() if definition is None)
     if unknown:
@@ -230,7 +213,7 @@ def _check_broker(image: MetadataImage, static: BrokerConfig, name: str, wanted:
     try:
         for key, definition in known.items():
             definition.parse(wanted[key])
-        after = static.with_dynamic({**image.config(ConfigKind.BROKER, CLUSTER_WIDE), **wanted})
+        after = inherited.with_dynamic({**image.config(ConfigKind.BROKER, CLUSTER_WIDE), **wanted})
     except InvalidValueError as problem:
         shown = "(hidden)" if definition.sensitive else wanted[key]
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Invalid value {shown} for {key}: {problem}.") from None
@@ -264,13 +247,13 @@ def _check_wins(after: BrokerConfig, changed: Set[str]) -> None:
             )
 
 
-def _check_group(image: MetadataImage, static: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
+def _check_group(image: MetadataImage, inherited: BrokerConfig, name: str, wanted: Mapping[str, str]) -> None:
     for key, value in wanted.items():
         validate_group_config(key, value)
     problem = (
-        static.consumer_group_problem(wanted)
-        or static.share_group_problem(wanted)
-        or static.streams_group_problem(wanted)
+        inherited.consumer_group_problem(wanted)
+        or inherited.share_group_problem(wanted)
+        or inherited.streams_group_problem(wanted)
     )
     if problem is not None:
         setting, reason = problem

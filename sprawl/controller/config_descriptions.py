@@ -23,10 +23,13 @@ from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.controller.wanted_replicas import former_replicas_of
 from sprawl.metadata.addresses import host_label, start_command
-from sprawl.metadata.cluster_state import PROTECTION, STATE_TOPICS
+from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.metadata.machines import machine_key
 from sprawl.metadata.mirrors import LINK, RETENTION
+from sprawl.metadata.own_settings import (
+    PROTECTION,
+)
 from sprawl.metadata.settings import ClusterSettings
 
 
@@ -89,7 +92,7 @@ class TopicDescriptions:
             self._inherited = {each.name: each for each in self._describe_inherited(image, broker)}
             self._broker = broker
         entries = dict(self._inherited)
-        for name in RETENTION if LINK in own else ():  # see `mirror_config`
+        for name in RETENTION if LINK in own else ():  # see `OwnTopicSettings.in_force`
             unlimited = [ConfigOrigin(name, "-1", ConfigSource.DEFAULT)]
             entries[name] = _entry(TOPIC_DEFINITIONS[name], "-1", unlimited, read_only=False)
         for name in own:

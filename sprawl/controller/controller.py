@@ -18,6 +18,7 @@ from contextlib import suppress
 from typing import Final, TypeVar
 from uuid import UUID
 
+from sprawl.config.broker import BrokerConfig
 from sprawl.controller import (
     brokers,
     config_changes,
@@ -36,14 +37,12 @@ from sprawl.controller.leadership import RulesOf
 from sprawl.controller.security_changes import QuotaChange, ScramChange, alter_quotas
 from sprawl.controller.slow_disks import step_aside, stepped_aside
 from sprawl.controller.topic_changes import Ground, NewPartitions, Placement, WantedTopic
-from sprawl.controller.topic_policy import check_new_topic, check_partition_count
 from sprawl.controller.voter_changes import VoterChanges
 from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.deleted_topics import note_deletion
 from sprawl.metadata.delta import apply
 from sprawl.metadata.features import FeatureChange, update_features
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.metadata.mirrors import check_may_grow
 from sprawl.metadata.records import (
     ConfigRecord,
     MetadataRecord,
@@ -104,9 +103,7 @@ class Controller:
 
         def decide(image: MetadataImage, request: WantedTopic) -> list[MetadataRecord]:
             topic_id = new_uuid(self._runtime.token_bytes, image.topics_by_id)
-            ground = self.ground()
-            records = topic_changes.create_topic(ground, request, topic_id)
-            check_new_topic(ground.broker, request.name, records)
+            records = topic_changes.create_topic(self.ground(), request, topic_id)
             charge(_new_partitions(records))
             return records
 
@@ -116,10 +113,7 @@ class Controller:
         self, requests: Sequence[NewPartitions], *, validate_only: bool = False, charge: Charge = lambda _: None
     ) -> list[TopicImage | ApiError]:
         def decide(image: MetadataImage, request: NewPartitions) -> list[MetadataRecord]:
-            check_may_grow(request.topic, image.config(ConfigKind.TOPIC, request.topic))
-            ground = self.ground()
-            records = topic_changes.create_partitions(ground, request)
-            check_partition_count(ground.broker, request.topic, request.count)
+            records = topic_changes.create_partitions(self.ground(), request)
             charge(_new_partitions(records))
             return records
 
@@ -129,7 +123,7 @@ class Controller:
         """Returns each deleted topic as it was, or the error."""
 
         def decide(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
-            records = topic_changes.delete_topic(image, topic_id)
+            records = topic_changes.delete_topic(self.ground(), topic_id)
             topic = image.topics_by_id[topic_id]
             if self._settings.broker(image).sprawl_deleted_topic_retention_ms and not topic.internal:
                 records += note_deletion(image, topic, self._runtime.clock.agreed_ms())
@@ -183,7 +177,7 @@ class Controller:
         self, requests: Sequence[tuple[ConfigTarget, Sequence[ConfigChange]]], *, validate_only: bool = False
     ) -> list[ConfigTarget | ApiError]:
         def decide(image: MetadataImage, request: tuple[ConfigTarget, Sequence[ConfigChange]]) -> list[MetadataRecord]:
-            return self._with_leaders(image, config_changes.alter(image, self._settings.static, *request))
+            return self._with_leaders(image, config_changes.alter(image, self._inherited(request[0]), *request))
 
         return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
 
@@ -201,9 +195,12 @@ class Controller:
         """Settings that are not named go back to their defaults."""
 
         def decide(image: MetadataImage, request: tuple[ConfigTarget, Mapping[str, str]]) -> list[MetadataRecord]:
-            return self._with_leaders(image, config_changes.replace_all(image, self._settings.static, *request))
+            return self._with_leaders(image, config_changes.replace_all(image, self._inherited(request[0]), *request))
 
         return await self._each(requests, decide, lambda _, __, request: request[0], validate_only)
+
+    def _inherited(self, target: ConfigTarget) -> BrokerConfig:
+        return self._settings.static if target.kind is ConfigKind.BROKER else self.ground().broker
 
     def _with_leaders(self, image: MetadataImage, changes: list[MetadataRecord]) -> list[MetadataRecord]:
         """Adds changes of leaders that follow from changed settings, so that both take effect together."""

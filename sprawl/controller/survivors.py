@@ -32,6 +32,7 @@ from sprawl.metadata.image import (
     TopicImage,
 )
 from sprawl.metadata.notes import Notes
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import (
     NO_LEADER,
     BrokerRegistrationChangeRecord,
@@ -141,7 +142,7 @@ def surviving_partitions(
         index, holders = partition.index, survivors.holders(topic, partition)
         home = (homes[number % len(homes)],)
         logs = ends.get((topic.id, index), {})
-        if image.is_diskless(topic.name):
+        if topic_settings(image, topic.name).is_diskless:
             yield SurvivingPartition(topic, index, PartitionFate.COMPLETE, home, ())
         elif complete := survivors.complete(topic, partition):
             # The former leader also has the records that were acknowledged with acks=1.

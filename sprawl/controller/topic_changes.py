@@ -1,7 +1,7 @@
 """Decisions on topics and partitions: the effect of a request on the present topics.
 
 Pure: an image and a request in, records out, or an `ApiError` that says what was wrong and what to do. Kafka's rules
-and error codes, in Kafka's order.
+and error codes, in Kafka's order. `topic_rules/gate.py` judges each outcome.
 """
 
 from __future__ import annotations
@@ -13,47 +13,32 @@ from typing import Final, Protocol
 from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.tables import check_table
-from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.topics import WANTED_REPLICAS
-from sprawl.controller.delay_topics import (
-    check_may_grow_alone,
-    delay_topics_of,
-    new_delay_topic,
-    partitions_of_partner,
-)
 from sprawl.controller.slow_disks import stepped_aside, without_slow
-from sprawl.controller.topic_policy import (
-    check_protection,
-    check_state_stays,
-    check_unprotected,
-    check_validation,
-    without_repeated_defaults,
-)
+from sprawl.controller.topic_rules import delays, diskless
+from sprawl.controller.topic_rules.gate import admit, without_repeated_defaults
+from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
-from sprawl.metadata.capabilities import Capability, supports
 from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, schema_id_floor
-from sprawl.metadata.delta import metric_name
-from sprawl.metadata.features import check_topic_settings
+from sprawl.metadata.delta import apply, metric_name
 from sprawl.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
     SCHEMAS_TOPIC,
-    TIER_TOPIC,
     BrokerImage,
-    ConfigKind,
     MetadataImage,
-    Move,
     PartitionImage,
     TopicImage,
 )
-from sprawl.metadata.mirrors import HISTORY, check_mirror_settings
-from sprawl.metadata.records import ConfigRecord, MetadataRecord, RemoveTopicRecord, TopicRecord
+from sprawl.metadata.mirrors import HISTORY
+from sprawl.metadata.own_settings import (
+    OwnTopicSettings,
+)
+from sprawl.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
 from sprawl.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-_DISKLESS: Final = "diskless.enable"
 DEFAULT: Final = -1
 """Stands for the broker's own setting."""
 MAX_NAME_LENGTH: Final = 249
@@ -91,47 +76,47 @@ class Ground:
     broker: BrokerConfig
     placement: Placement
 
+    def topic(self, name: str) -> JudgedTopic:
+        return JudgedTopic.present(self.image, self.broker, name)
 
-def create_topic(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[MetadataRecord]:
+
+def create_topic(
+    ground: Ground, request: WantedTopic, topic_id: UUID, by: Actor = Actor.CLIENT
+) -> list[MetadataRecord]:
     """Raises `ApiError`."""
     image = ground.image
     if request.name in image.topics:
         raise ApiError(ErrorCode.TOPIC_ALREADY_EXISTS, f"Topic '{request.name}' already exists.")
     check_new_topic_name(request.name, image.lookalikes)
-    configs = _checked_configs(ground, request)
-    wanted = len(request.assignments) or (None if request.partitions == DEFAULT else request.partitions)
-    count = partitions_of_partner(image, request.name, configs, wanted)
-    if count is not None and not request.assignments:
-        request = replace(request, partitions=count)
+    new = _with_settings(ground, request, by)
+    if request.partitions == DEFAULT and not request.assignments and (partner := delays.partner_of(new)):
+        request = replace(request, partitions=len(partner.partitions))
     is_unnamed = request.replication_factor == DEFAULT and not request.assignments and not ground.broker.names_replicas
-    follows_machines = is_unnamed and configs.get(_DISKLESS) != "true"
+    follows_machines = is_unnamed and not new.own.is_diskless
     if follows_machines:
         request = replace(request, replication_factor=default_replicas(image, ground.broker))
     homes = _assigned(ground, request) if request.assignments else _placed(ground, request, topic_id)
     _check_limits(ground, len(homes))
     topic = TopicImage(request.name, topic_id, (), request.name in INTERNAL_TOPICS)
     records: list[MetadataRecord] = [TopicRecord(name=topic.name, topic_id=topic.id)]
-    records += [
-        ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=topic.name, name=name, value=value)
-        for name, value in configs.items()
-    ]
-    records += _partition_records(ground, topic, configs, 0, homes)
+    records += admit(None, replace(new, partitions=len(homes), replicas=len(homes[0])), by).records
+    records += _partition_records(ground, topic, new.config, 0, homes)
     if follows_machines and request.replication_factor < WANTED_REPLICAS and not topic.is_own:
         records.append(WantedReplicas(topic_id, WANTED_REPLICAS, Shortage.MACHINES).note())
     return records
 
 
-def create_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRecord]:
+def create_partitions(ground: Ground, request: NewPartitions, by: Actor = Actor.CLIENT) -> list[MetadataRecord]:
     """The delay topics of the topic get as many partitions. Raises `ApiError`."""
-    check_may_grow_alone(ground.image, request.topic)
-    records = _more_partitions(ground, request)
-    for each in delay_topics_of(ground.image, request.topic):
-        if len(each.partitions) < request.count:
-            records += _more_partitions(ground, NewPartitions(each.name, request.count))
+    records = _more_partitions(ground, request, by)
+    for delay_topic in delays.delay_topics_of(ground.image, request.topic):
+        if len(delay_topic.partitions) < request.count:
+            grown = replace(ground, image=apply(ground.image, records, offset=ground.image.offset))
+            records += _more_partitions(grown, NewPartitions(delay_topic.name, request.count), by)
     return records
 
 
-def _more_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRecord]:
+def _more_partitions(ground: Ground, request: NewPartitions, by: Actor) -> list[MetadataRecord]:
     """Raises `ApiError`."""
     topic = ground.image.topics.get(request.topic)
     if topic is None:
@@ -151,9 +136,11 @@ def _more_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRec
             f"'{topic.name}' cannot get more partitions, because their number determines where its records are.",
         )
     additional = request.count - present
-    replication_factor = len(Move.of(topic.partitions[0]).target)
+    _check_limits(ground, additional)
+    before = ground.topic(topic.name)
+    admit(before, replace(before, partitions=request.count), by)
+    replication_factor = before.replicas
     if request.assignments is None:
-        _check_limits(ground, additional)
         homes = ground.placement.propose(
             topic.id, range(present, request.count), replication_factor, list(ground.image.brokers.values())
         )
@@ -165,65 +152,38 @@ def _more_partitions(ground: Ground, request: NewPartitions) -> list[MetadataRec
                 f"Attempted to add {additional} additional partition(s), but {only}{len(request.assignments)} "
                 "assignment(s) were specified.",
             )
-        _check_limits(ground, additional)
         homes = [tuple(brokers) for brokers in request.assignments]
         for brokers in homes:
             _check_assignment(ground.image, brokers, replication_factor)
-    return _partition_records(ground, topic, ground.image.config(ConfigKind.TOPIC, topic.name), present, homes)
+    return _partition_records(ground, topic, before.config, present, homes)
 
 
-def delete_topic(image: MetadataImage, topic_id: UUID) -> list[MetadataRecord]:
+def delete_topic(ground: Ground, topic_id: UUID) -> list[MetadataRecord]:
     """Raises `ApiError`."""
+    image = ground.image
     topic = image.topics_by_id.get(topic_id)
     if topic is None:
         raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"There is no topic with the id {topic_id}.")
-    if topic.name == TIER_TOPIC:
-        raise ApiError(
-            ErrorCode.INVALID_TOPIC_EXCEPTION,
-            f"'{topic.name}' cannot be deleted, because all records in the cloud tier would be lost.",
-        )
-    check_state_stays(image, topic.name)
-    check_unprotected(image, topic.name)
+    admit(ground.topic(topic.name), None, Actor.CLIENT)
     records: list[MetadataRecord] = [RemoveTopicRecord(topic_id=topic_id)]
     if topic.name == SCHEMAS_TOPIC:
         records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
     return records
 
 
-def _checked_configs(ground: Ground, request: WantedTopic) -> dict[str, str]:
+def _with_settings(ground: Ground, request: WantedTopic, by: Actor) -> JudgedTopic:
+    """Returns the new topic, still without partitions. Raises `ApiError`."""
     missing = sorted(name for name, value in request.configs.items() if value is None)
     if missing:
         raise ApiError(ErrorCode.INVALID_CONFIG, f"Null value not supported for topic configs: {', '.join(missing)}.")
-    # The settings may be a copy of those of a promoted topic. Its history does not concern the new topic.
-    configs = {name: value for name, value in request.configs.items() if value is not None and name not in HISTORY}
-    configs = without_repeated_defaults(ground.broker, {}, configs)
-    check_mirror_settings(request.name, {}, configs)
-    configs = new_delay_topic(ground.image, request.name, configs)
-    internal = request.name in INTERNAL_TOPICS
-    if ground.broker.log_diskless_enable and not internal:
-        configs.setdefault(_DISKLESS, "true")
-    if TopicConfig.of(configs, ground.broker).diskless_enable:
-        configs[_DISKLESS] = "true"
-        _check_hosts(ground.image)
-        configs.setdefault("remote.storage.enable", "true")
-    config = TopicConfig.of(configs, ground.broker)
-    check_tier(config, ground.broker, internal=internal)
-    check_table(config, ground.broker, internal=internal, before=None)
-    check_topic_settings(ground.image, configs)
-    check_validation(ground.image.brokers.values(), request.name, {}, configs)
-    check_protection(ground.image.brokers.values(), {}, configs)
-    return configs
-
-
-def _check_hosts(image: MetadataImage) -> None:
-    """Raises `ApiError` if a registered broker could not lead a diskless topic, and might take it for another."""
-    unable = sorted(each.id for each in image.brokers.values() if not supports(each, Capability.DISKLESS))
-    if unable:
-        raise ApiError(
-            ErrorCode.INVALID_CONFIG,
-            f"Broker {', '.join(map(str, unable))} cannot lead diskless topics: start it with this version of Sprawl "
-            "and diskless.storage.system.enable=true, or unregister it.",
-        )
+    # A client may send a copy of the settings of a promoted topic. Its history does not concern the new topic.
+    ignored = HISTORY if by is Actor.CLIENT else ()
+    configs = {name: value for name, value in request.configs.items() if value is not None and name not in ignored}
+    empty = JudgedTopic.new(ground.image, ground.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
+    configs = without_repeated_defaults(ground.broker, empty.own, configs)
+    new = empty.changed(configs)
+    initial = {**delays.initial_settings(new), **diskless.initial_settings(new)}
+    return empty.changed(initial | configs) if initial else new
 
 
 def _placed(ground: Ground, request: WantedTopic, topic_id: UUID) -> list[tuple[int, ...]]:
@@ -308,10 +268,9 @@ def _check_limits(ground: Ground, added: int) -> None:
 
 
 def _partition_records(
-    ground: Ground, topic: TopicImage, configs: Mapping[str, str], first: int, homes: Sequence[tuple[int, ...]]
+    ground: Ground, topic: TopicImage, config: TopicConfig, first: int, homes: Sequence[tuple[int, ...]]
 ) -> list[MetadataRecord]:
     """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
-    config = TopicConfig.accepted(configs, ground.broker)
     brokers = ground.image.brokers
     slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
     records: list[MetadataRecord] = []

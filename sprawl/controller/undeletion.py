@@ -13,18 +13,21 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.contract.deleted_topics import KeptLog
-from sprawl.controller.delay_topics import partitions_of_partner
 from sprawl.controller.topic_changes import Ground, check_new_topic_name, delete_topic
+from sprawl.controller.topic_rules.gate import TopicAdmission, admit
+from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.metadata.capabilities import Capability, require, supports
-from sprawl.metadata.cluster_state import PROTECTION, STATE_TOPICS
+from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.deleted_topics import DeletedPartition, DeletedTopic, end_note, note_deletion, why_not_kept
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
-from sprawl.metadata.mirrors import LINKS_OWN, LinkedTopic
-from sprawl.metadata.records import ConfigRecord, MetadataRecord, TopicRecord
+from sprawl.metadata.mirrors import LINKS_OWN
+from sprawl.metadata.own_settings import (
+    topic_settings,
+)
+from sprawl.metadata.records import MetadataRecord, TopicRecord
 from sprawl.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 
-TABLE_MODE: Final = "sprawl.table.mode"
 _NAMED_MOST: Final = 5
 """Missing partitions that a message describes."""
 
@@ -46,7 +49,7 @@ def topic_to_replace(ground: Ground, deleted: DeletedTopic, wanted: Undeletion) 
     newcomer = image.topics.get(wanted.name)
     if newcomer is None:
         return None
-    own = image.config(ConfigKind.TOPIC, wanted.name)
+    own = topic_settings(image, wanted.name)
     if not wanted.replace:
         raise ApiError(
             ErrorCode.TOPIC_ALREADY_EXISTS,
@@ -78,12 +81,11 @@ def check_may_return(image: MetadataImage, deleted: DeletedTopic, name: str) -> 
     if name in STATE_TOPICS and name != deleted.name:
         raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"'{name}' is the name of an internal topic.")
     check_new_topic_name(name, image.lookalikes)
-    partitions_of_partner(image, name, {}, deleted.partition_count)
 
 
 def missing_partitions(image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> str:
     """Describes the partitions that cannot come back now; empty if all can."""
-    if deleted.diskless:
+    if deleted.settings.is_diskless:
         return "" if _diskless_hosts(image) else "no active broker can lead diskless topics"
     missing = [
         (index, partition)
@@ -103,7 +105,7 @@ def copies(deleted: DeletedTopic, holdings: Holdings) -> list[list[int]]:
 
     A node that did not answer counts, because it may return.
     """
-    if deleted.obstacle or deleted.diskless:
+    if deleted.obstacle or deleted.settings.is_diskless:
         return []
     holders = {
         frozenset(node for node in partition.complete if node not in holdings or index in holdings[node])
@@ -134,6 +136,15 @@ def _longest_logs(index: int, partition: DeletedPartition, holdings: Holdings) -
     return {node: log for node, log in logs.items() if log.end == newest}
 
 
+def admit_again(ground: Ground, deleted: DeletedTopic, name: str) -> TopicAdmission:
+    """Returns the settings with which a topic comes back, and what the operator must know about them."""
+    replicas = len(next(deleted.partitions()).replicas)
+    topic = JudgedTopic.new(ground.image, ground.broker, name, deleted.partition_count, replicas, deleted.settings)
+    if name != deleted.name or topic.own.linked.link not in ground.image.configured(ConfigKind.LINK):
+        topic = topic.changed(dict.fromkeys(LINKS_OWN))
+    return admit(None, topic, Actor.UNDELETE)
+
+
 def undelete(
     ground: Ground, deleted: DeletedTopic, wanted: Undeletion, holdings: Holdings, now_ms: int
 ) -> list[MetadataRecord]:
@@ -144,24 +155,16 @@ def undelete(
     if missing := missing_partitions(image, deleted, holdings):
         raise ApiError(ErrorCode.REPLICA_NOT_AVAILABLE, f"Topic '{deleted.name}' cannot be undeleted now: {missing}.")
     topic = TopicImage(name, deleted.id, (), internal=False)
-    has_link = name == deleted.name and image.config(ConfigKind.LINK, LinkedTopic.of(deleted.settings()).link)
-    left_out = {TABLE_MODE} if has_link else {TABLE_MODE, *LINKS_OWN}
-    if name in STATE_TOPICS:
-        left_out.add(PROTECTION)  # it was lifted for the deletion
     records: list[MetadataRecord] = []
     known_epoch = -1  # clients ignore leaders with lower epochs than they know for the name
     if newcomer is not None:
-        records += delete_topic(image, newcomer.id) + note_deletion(image, newcomer, now_ms)
+        records += delete_topic(ground, newcomer.id) + note_deletion(image, newcomer, now_ms)
         known_epoch = max(partition.leader_epoch for partition in newcomer.partitions)
     records.append(TopicRecord(name=name, topic_id=topic.id))
-    records += [
-        ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=name, name=key, value=value)
-        for key, value in deleted.settings().items()
-        if key not in left_out
-    ]
+    records += admit_again(ground, deleted, name).records
     hosts = _diskless_hosts(image)
     for index, former in enumerate(deleted.partitions()):
-        if deleted.diskless:
+        if deleted.settings.is_diskless:
             replicas = _candidates(index, former.replicas, hosts)
             in_sync = tuple(node for node in replicas if node in hosts)
         else:

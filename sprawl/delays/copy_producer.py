@@ -185,6 +185,9 @@ class CopyProducer:
         present = self._cluster.image.topics_by_id.get(topic.id)
         if present is None:
             raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, f"topic {topic.name!r} was deleted: create it again")
+        if self._partition >= len(present.partitions):  # the target was undeleted with fewer partitions
+            why = f"topic {topic.name!r} has no partition {self._partition}: add partitions to it"
+            raise ApiError(ErrorCode.INVALID_TOPIC_EXCEPTION, why)
         leaders = {self._partition: Leader(present.partitions[self._partition].leader)}
         client = TopicClient(self._cluster, topic.name, topic.id, leaders)
         answer = await client.produce(self._partition, batch, seconds=_SECONDS, transactional_id=self._name)

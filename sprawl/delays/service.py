@@ -10,14 +10,15 @@ from heapq import nsmallest
 from typing import Final, NamedTuple
 from uuid import UUID
 
-from sprawl.config.delays import target_of
+from sprawl.config.delays import DELIVER_TO
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.deliveries import DuePartition
 from sprawl.delays.copier import DelayCopier
 from sprawl.delays.copy_producer import CoordinatorLocator, CopyProducer
 from sprawl.delays.delay_index import DelayIndex
 from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.own_settings import topic_settings, topics_that_set
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import KeyValueStore, Runtime
@@ -118,12 +119,11 @@ class DelayService:
 
     def _led(self, image: MetadataImage) -> Iterator[LedDelayPartition]:
         me = self._dependencies.quorum.node_id
-        for name, own in image.configs.get(ConfigKind.TOPIC, {}).items():
-            topic = image.topics.get(name) if target_of(own) else None
-            if topic is not None:
+        for topic, own in topics_that_set(image, DELIVER_TO):
+            if own.delivers_to:
                 for partition in topic.partitions:
                     if partition.leader == me:
-                        yield LedDelayPartition(topic.id, name, partition.index, partition.leader_epoch)
+                        yield LedDelayPartition(topic.id, topic.name, partition.index, partition.leader_epoch)
 
     async def _follow(self, wanted: frozenset[LedDelayPartition]) -> None:
         gone = [self._tasks.pop(led) for led in sorted(self._tasks.keys() - wanted)]
@@ -151,7 +151,7 @@ class DelayService:
 
         def target() -> tuple[TopicImage, TopicConfig]:
             image = self._image
-            name = target_of(image.config(ConfigKind.TOPIC, led.topic))
+            name = topic_settings(image, led.topic).delivers_to
             topic = image.topics.get(name)
             if topic is None:
                 raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"topic {name!r} was deleted: create it again")

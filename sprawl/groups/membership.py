@@ -21,6 +21,7 @@ from sprawl.groups.requests import Instant
 from sprawl.groups.state_records import GroupEpoch, TargetEpoch
 from sprawl.groups.subscribed_topics import hash_of
 from sprawl.metadata.image import CLUSTER_WIDE, NO_SETTINGS, ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.own_settings import OwnGroupSettings, group_settings
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _PREFIX: Final = "group."
@@ -41,16 +42,16 @@ class GroupConfig(Generic[C]):
         self.current = defaults
         self._group_id = group_id
         self._defaults = defaults
-        self._own: Mapping[str, str] = NO_SETTINGS
+        self._own = NO_SETTINGS.parsed(OwnGroupSettings.parse)
         self._wide: Mapping[str, str] = NO_SETTINGS
 
     def follow(self, image: MetadataImage) -> None:
         """Takes settings from the metadata, if they have changed."""
-        own, wide = image.config(ConfigKind.GROUP, self._group_id), image.config(ConfigKind.BROKER, CLUSTER_WIDE)
+        own, wide = group_settings(image, self._group_id), image.config(ConfigKind.BROKER, CLUSTER_WIDE)
         if own is not self._own or wide is not self._wide:
             self._own, self._wide = own, wide
             of_all = {name.removeprefix(_PREFIX): value for name, value in wide.items() if name.startswith(_PREFIX)}
-            self.current = self._defaults.of_group({**of_all, **own})
+            self.current = self._defaults.of_group(OwnGroupSettings.parse(of_all)).of_group(own)
 
 
 def is_recent(assigned_ms: int, interval_ms: int, now: Instant) -> bool:

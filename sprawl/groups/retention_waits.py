@@ -13,11 +13,11 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.client.topic_client import check
-from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.events.event_log import STOPS_WAITING
 from sprawl.internal_topics.common_topic import NodeLane
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.own_settings import topic_settings, topics_that_set
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
@@ -36,8 +36,7 @@ GroupPositions = Mapping[tuple[UUID, int], int]
 
 
 def is_awaited(image: MetadataImage, topic: str, group: str) -> bool:
-    names = image.config(ConfigKind.TOPIC, topic).get(WAIT_GROUPS)
-    return names is not None and group in split_list(names)
+    return group in topic_settings(image, topic).awaited_groups
 
 
 class RetentionWaits:
@@ -79,9 +78,9 @@ class RetentionWaits:
 
     def _named_partitions(self) -> Iterator[Partition]:
         image: MetadataImage = self._cluster.image
-        for name, settings in image.configs.get(ConfigKind.TOPIC, {}).items():
-            if settings.get(WAIT_GROUPS) and name in image.topics:
-                yield from filter(None, (self._find(name, part.index) for part in image.topics[name].partitions))
+        for topic, own in topics_that_set(image, WAIT_GROUPS):
+            if own.awaited_groups:
+                yield from filter(None, (self._find(topic.name, part.index) for part in topic.partitions))
 
     def _look_at_disk(self) -> None:
         """Topics in the cloud tier go on waiting, because their records leave the disk anyway."""

@@ -23,6 +23,7 @@ from sprawl.handlers.encoded_metadata import EncodedMetadata, EncodedTopics
 from sprawl.handlers.topics import Settled
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.link_settings import is_expected
 from sprawl.quotas.client_quotas import MutationCharges, MutationQuota
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints, Routes
@@ -241,10 +242,8 @@ class MetadataHandlers(ApiHandlers):
         if not self._broker.auto_create_topics_enable:
             self._note_unmade(context, absent)
             return {}
-        if absent and (links := self._quorum.image.configs.get(ConfigKind.LINK)):
-            from sprawl.links.changes import is_expected  # few clusters have links
-
-            absent = [name for name in absent if not is_expected(links, name)]
+        if absent and any(self._quorum.image.configured(ConfigKind.LINK)):
+            absent = [name for name in absent if not is_expected(self._quorum.image, name)]
         elif (
             self._broker.sprawl_follow or self._broker.sprawl_follow_config
         ) and LINKS not in self._quorum.image.features:

@@ -11,6 +11,7 @@ from sprawl.controller.topic_changes import Ground
 from sprawl.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, fewest_replicas
 from sprawl.events.event_log import Audit
 from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
@@ -49,7 +50,7 @@ class GrowthOrders:
 def _why_left_out(image: MetadataImage, topic: TopicImage) -> str:
     if topic.is_own:
         return "is internal, and grows with the cluster anyway"
-    return "is diskless, and needs only one replica" if image.is_diskless(topic.name) else ""
+    return "is diskless, and needs only one replica" if topic_settings(image, topic.name).is_diskless else ""
 
 
 def _records(notes: Sequence[WantedReplicas], _: Ground) -> list[MetadataRecord]:

@@ -25,6 +25,7 @@ from itertools import islice
 from typing import Final
 from uuid import UUID
 
+from sprawl.config.definitions import text_of
 from sprawl.controller.brokers import FULL, RAMP, RAMP_STEP_PERCENT, setting_of, weight_of
 from sprawl.controller.elections import Reassignment
 from sprawl.controller.leadership import all_partitions
@@ -34,6 +35,7 @@ from sprawl.controller.topic_changes import placeable
 from sprawl.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, all_wanted, machine_of
 from sprawl.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
 from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import NO_LEADER
 from sprawl.placement import dht
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -177,9 +179,9 @@ class Healing:
         default = self._min_in_sync if configured is None else int(configured)
         for topic in image.topics.values():
             if topic.is_own:
-                settings = image.config(ConfigKind.TOPIC, topic.name)
-                wanted = min_in_sync(topic, settings, default)
-                if wanted != settings.get(MIN_IN_SYNC):
+                present = text_of(topic_settings(image, topic.name).min_insync_replicas)
+                wanted = min_in_sync(topic, present, default)
+                if wanted != present:
                     yield SetMinInSync(topic.name, wanted)
 
     def _own_topics(self, image: MetadataImage, gone: set[int]) -> list[MovePartition]:

@@ -12,7 +12,7 @@ Pure: called by `healing.py`, returns moves and settings.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final
 
 from sprawl.metadata.image import Move as Copying
@@ -59,13 +59,12 @@ def fit_replicas(
                     )
 
 
-def min_in_sync(topic: TopicImage, settings: Mapping[str, str], default: int) -> str | None:
+def min_in_sync(topic: TopicImage, present: str | None, default: int) -> str | None:
     """Returns the `min.insync.replicas` that an internal topic should have; None for the broker's `default`.
 
     The value is raised only while every replica is in sync, so that the topic keeps accepting records. A value set by
     an operator stays.
     """
-    present = settings.get(MIN_IN_SYNC)
     if present not in (None, _OF_WIDE):
         return present
     if any(len(Copying.of(partition).target) < _WIDE for partition in topic.partitions):

@@ -14,9 +14,9 @@ from uuid import NAMESPACE_URL, UUID, uuid5
 from sprawl.client.topic_client import error_code
 from sprawl.controller.controller import Controller
 from sprawl.controller.security_changes import check_new_entry
-from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.metadata.records import MetadataRecord, RemoveAccessControlEntryRecord
 from sprawl.metadata.security_image import acl_record
 from sprawl.security.access import Operation, ResourceType

@@ -10,18 +10,27 @@ from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
+from sprawl.config.definitions import canonical
 from sprawl.config.delays import target_of
-from sprawl.config.topics import TOPIC_DEFINITIONS
+from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
-from sprawl.controller.topic_policy import check_unprotected
+from sprawl.controller.topic_rules.gate import TopicAdmission, admit
+from sprawl.controller.topic_rules.outcome import Actor
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.facts import remember_earlier_topics, remember_retention, taken_retention
 from sprawl.links.producer_ids import RANGE, first_producer_id, has_older_ids
-from sprawl.links.settings import LinkSettings, check_link_name
 from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
-from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.metadata.image import ConfigKind, MetadataImage, TopicIdPartition
+from sprawl.metadata.link_settings import (
+    LINK_DEFINITIONS,
+    LinkSettings,
+    check_link_name,
+    has_link,
+    is_followed,
+    stored_link,
+)
 from sprawl.metadata.mirrors import (
     BEGUN,
     EPOCHS,
@@ -32,10 +41,15 @@ from sprawl.metadata.mirrors import (
     STOP_REASONS,
     LinkedTopic,
     MirrorState,
-    follows_retention,
+)
+from sprawl.metadata.own_settings import (
+    changes_between,
+    setting_records,
+    topic_settings,
+    topics_that_set,
+    with_changes,
 )
 from sprawl.metadata.records import (
-    ConfigRecord,
     FeatureLevelRecord,
     MetadataRecord,
     PartitionChangeRecord,
@@ -65,24 +79,15 @@ class SourceTopic:
     """Settings that differ from Kafka's defaults; None: not known now."""
 
 
-def link_settings(image: MetadataImage, name: str) -> Mapping[str, str]:
-    """Raises `ApiError` if there is no such link."""
-    settings = image.config(ConfigKind.LINK, name)
-    if not settings:
-        known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
-        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: {known}.")
-    return settings
-
-
 def linked_topic(image: MetadataImage, topic: str) -> LinkedTopic:
-    return LinkedTopic.of(image.config(ConfigKind.TOPIC, topic))
+    return topic_settings(image, topic).linked
 
 
 def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) -> list[MetadataRecord]:
     """Raises `ApiError`."""
     check_link_name(name)
     LinkSettings.of(settings)
-    if image.config(ConfigKind.LINK, name):
+    if has_link(image, name):
         raise ApiError(ErrorCode.DUPLICATE_RESOURCE, f"The link {name!r} already exists.")
     require(image, Capability.LINKS)
     records: list[MetadataRecord] = []
@@ -92,47 +97,51 @@ def create_link(image: MetadataImage, name: str, settings: Mapping[str, str]) ->
         )
     if image.next_producer_id < RANGE:  # a restored cluster has kept its range
         records.append(ProducerIdsRecord(next_producer_id=first_producer_id(image.cluster_id)))
-    return records + [_setting(ConfigKind.LINK, name, key, value) for key, value in settings.items()]
+    return records + setting_records(ConfigKind.LINK, name, canonical(LINK_DEFINITIONS, settings))
 
 
 def promote_topic(
-    image: MetadataImage, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
-) -> list[MetadataRecord]:
+    ground: Ground, topic: str, ends: Sequence[int], retention: Mapping[str, str], *, lost: bool = False
+) -> TopicAdmission:
     """Makes a mirror an ordinary topic. Producers may write from the next leader epoch of its partitions on.
 
     `ends`: the end of each partition. `retention`: the source's settings, which the topic gets unless it has its own.
-    `lost`: a failover. Raises `ApiError` if the topic has changed meanwhile."""
-    own = image.config(ConfigKind.TOPIC, topic)
-    mirror = LinkedTopic.of(own)
+    `lost`: a failover. Raises `ApiError` if the topic has changed meanwhile, or a promotion would break a rule."""
+    image = ground.image
+    mirror = linked_topic(image, topic)
     state = MirrorState.FAILED_OVER if lost else MirrorState.PROMOTED
     if not mirror.may_become(state) or len(image.topics[topic].partitions) != len(ends):
         raise _changed_meanwhile(topic)
-    records = _store(image, topic, LinkedTopic(state, mirror.link, ends=tuple(ends)))
+    before = ground.topic(topic)
+    follows = before.own.follows_retention
+    taken = (
+        retention if follows else {name: "-1" for name in RETENTION if name not in before.own}
+    )  # an archive keeps all
+    promoted = LinkedTopic(state, mirror.link, ends=tuple(ends))
+    after = before.changed({**promoted.settings(), BEGUN: None, **taken})
+    admission = admit(before, after, Actor.FAILOVER if lost else Actor.LINK)
+    records = list(admission.records)
     if not lost and not _has_promoted(image, mirror.link):
         unlinked = [local.id for name, local in image.topics.items() if not linked_topic(image, name).link]
         records += remember_earlier_topics(image, mirror.link, unlinked)
-    if BEGUN in own:
-        records.append(_setting(ConfigKind.TOPIC, topic, BEGUN, None))
-    if follows_retention(own):
-        records += [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in retention.items()]
-        records += [] if lost else [remember_retention(mirror.link, image.topics[topic].id, retention)]
-    else:  # an archive keeps what it has
-        records += [_setting(ConfigKind.TOPIC, topic, name, "-1") for name in RETENTION if name not in own]
+    if follows and not lost:
+        records.append(remember_retention(mirror.link, image.topics[topic].id, canonical(TOPIC_DEFINITIONS, taken)))
     present = image.topics[topic]
     least = {(present.id, partition.index): partition.leader_epoch + 1 for partition in present.partitions}
-    return records + raise_epochs(image, least)
+    return replace(admission, records=records + raise_epochs(image, least))
 
 
 def _has_promoted(image: MetadataImage, link: str) -> bool:
     """Returns True if a topic of the link is promoted. Failovers do not count."""
-    topics = (LinkedTopic.of(own) for own in image.configs.get(ConfigKind.TOPIC, {}).values() if PROMOTED in own)
+    topics = (own.linked for _, own in topics_that_set(image, PROMOTED))
     return any(topic.link == link and topic.state is MirrorState.PROMOTED for topic in topics)
 
 
-def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:
+def return_topic(ground: Ground, topic: str, link: str, source_epochs: Sequence[int]) -> list[MetadataRecord]:
     """Makes a promoted topic a mirror of its former source again, which has all of its records.
 
     `source_epochs`: the leader epochs there. Raises `ApiError` if the topic has changed meanwhile."""
+    image = ground.image
     promoted = linked_topic(image, topic)
     present = image.topics[topic]
     if (promoted.state, promoted.link) != (MirrorState.PROMOTED, link) or len(present.partitions) != len(source_epochs):
@@ -141,10 +150,14 @@ def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Seq
         EpochShift(max(partition.leader_epoch + 1, there), there)
         for partition, there in zip(present.partitions, source_epochs, strict=True)
     ]
+    changes = {**LinkedTopic(MirrorState.FOLLOWING, link).settings(), EPOCHS: EpochShift.written(shifts)}
+    before = ground.topic(topic)
+    taken = taken_retention(image, link, present.id)
+    if before.changed(taken).own.values == before.own.values:  # no operator has changed it since the promotion
+        changes |= dict.fromkeys(taken)
     return [
-        *_store(image, topic, LinkedTopic(MirrorState.FOLLOWING, link)),
-        *_follow_retention_again(image, topic, link),
-        _setting(ConfigKind.TOPIC, topic, EPOCHS, EpochShift.written(shifts)),
+        *admit(before, before.changed(changes), Actor.LINK).records,
+        *([remember_retention(link, present.id, None)] if taken else []),
         *(
             PartitionChangeRecord(topic_id=present.id, partition_id=partition.index, leader_epoch=shift.here)
             for partition, shift in zip(present.partitions, shifts, strict=True)
@@ -152,63 +165,43 @@ def return_topic(image: MetadataImage, topic: str, link: str, source_epochs: Seq
     ]
 
 
-def _follow_retention_again(image: MetadataImage, topic: str, link: str) -> list[MetadataRecord]:
-    """Removes the retention that the promotion took over, unless an operator has changed it since."""
-    topic_id = image.topics[topic].id
-    taken = taken_retention(image, link, topic_id)
-    is_unchanged = taken.items() <= image.config(ConfigKind.TOPIC, topic).items()
-    removed: list[MetadataRecord] = [_setting(ConfigKind.TOPIC, topic, name, None) for name in taken if is_unchanged]
-    return [*removed, remember_retention(link, topic_id, None)] if taken else []
-
-
 def delete_link(image: MetadataImage, name: str) -> list[MetadataRecord]:
     """Its mirrors stay, as read-only copies. Raises `ApiError`."""
     return [
-        *(_setting(ConfigKind.LINK, name, key, None) for key in link_settings(image, name)),
+        *setting_records(ConfigKind.LINK, name, dict.fromkeys(stored_link(image, name))),
         *(record for topic in promoted_topics(image, name) for record in _store(image, topic, LinkedTopic())),
     ]
 
 
 def alter_link(image: MetadataImage, name: str, changes: Mapping[str, str | None]) -> list[MetadataRecord]:
     """None restores a default. Raises `ApiError`."""
-    present = link_settings(image, name)
-    wanted = {key: value for key, value in {**present, **changes}.items() if value is not None}
+    present = stored_link(image, name)
+    wanted = canonical(LINK_DEFINITIONS, with_changes(present, changes))
     LinkSettings.of(wanted)
-    return [
-        _setting(ConfigKind.LINK, name, key, wanted.get(key)) for key in changes if present.get(key) != wanted.get(key)
-    ]
+    return setting_records(ConfigKind.LINK, name, changes_between(present, wanted))
 
 
-def refresh_topics(image: MetadataImage, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
+def refresh_topics(ground: Ground, checked: MetadataImage, topics: Sequence[str]) -> list[MetadataRecord]:
     """Deletes topics. The next look at the source creates them anew. Raises `ApiError` if they are not as `checked`."""
+    image = ground.image
     for topic in topics:
-        links = {version.config(ConfigKind.TOPIC, topic).get(LINK) for version in (image, checked)}
+        links = {topic_settings(version, topic).values.get(LINK) for version in (image, checked)}
         if checked.topics[topic].id not in image.topics_by_id or len(links) > 1:
             raise _changed_meanwhile(topic)
-        check_unprotected(image, topic)
+        admit(ground.topic(topic), None, Actor.LINK)
     return [RemoveTopicRecord(topic_id=image.topics[topic].id) for topic in topics]
 
 
 def mirrors_of(image: MetadataImage, link: str) -> dict[str, str]:
     """Returns the topics that belong to a link, each with the reason why it no longer follows, if there is one."""
-    topics = image.configs.get(ConfigKind.TOPIC, {})
-    return {name: LinkedTopic.of(own).stop_reason for name, own in topics.items() if own.get(LINK) == link}
+    return {
+        topic.name: own.linked.stop_reason for topic, own in topics_that_set(image, LINK) if own.linked.link == link
+    }
 
 
 def promoted_topics(image: MetadataImage, link: str) -> list[str]:
     """Returns the topics that followed through a link until they were promoted."""
-    topics = image.configs.get(ConfigKind.TOPIC, {})
-    return [name for name, own in topics.items() if PROMOTED in own and LinkedTopic.of(own).link == link]
-
-
-def is_followed(settings: LinkSettings, topic: str) -> bool:
-    return topic not in INTERNAL_TOPICS and topic != METADATA_TOPIC and settings.follows(topic)
-
-
-def is_expected(links: Mapping[str, Mapping[str, str]], topic: str) -> bool:
-    """Returns True if a link would follow a topic of this name. No client's question creates such a topic here, because
-    the source may have it."""
-    return any(is_followed(LinkSettings.of(settings), topic) for settings in links.values())
+    return [topic.name for topic, own in topics_that_set(image, PROMOTED) if own.linked.link == link]
 
 
 def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str:
@@ -227,7 +220,7 @@ def why_not_followed(image: MetadataImage, link: str, topic: SourceTopic) -> str
         return "it was promoted"
     if not here.is_mirror:
         return "a topic with this name exists here"
-    if here.link != link and image.config(ConfigKind.LINK, here.link):
+    if here.link != link and has_link(image, here.link):
         return f"the link {here.link!r} follows a topic with this name"
     return ""
 
@@ -240,32 +233,35 @@ def follow_topic(ground: Ground, link: str, topic: SourceTopic, now_ms: int = 0)
     present = image.topics.get(topic.name)
     if present is None:
         return _create_mirror(ground, link, topic, now_ms)
-    own = image.config(ConfigKind.TOPIC, topic.name)
     if present.id != topic.id:
         return stop_mirror(image, topic.name, MirrorState.RECREATED)
-    mirror = LinkedTopic.of(own)
+    mirror = linked_topic(image, topic.name)
     if mirror.state is not MirrorState.FOLLOWING and not mirror.may_become(MirrorState.FOLLOWING):
         return []
     records = _store(image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link, stale=mirror.stale))
     if len(topic.epochs) > len(present.partitions):
-        added = create_partitions(ground, NewPartitions(topic.name, len(topic.epochs)))
+        added = create_partitions(ground, NewPartitions(topic.name, len(topic.epochs)), Actor.LINK)
         records += _with_epochs(added, topic)
     if topic.settings is not None:
-        records += _followed_settings(own, topic)
+        before = ground.topic(topic.name)
+        after = before.changed(dict.fromkeys(FOLLOWED) | _settings_to_follow(topic))
+        try:
+            records += admit(before, after, Actor.LINK).records
+        except ApiError:
+            if not records:  # new partitions do not wait for a setting: the next look reports the refusal
+                raise
     return records
 
 
 def _create_mirror(ground: Ground, link: str, topic: SourceTopic, now_ms: int) -> list[MetadataRecord]:
-    settings = {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
+    settings: dict[str, str | None] = {**_settings_to_follow(topic), LINK: link}
+    if now_ms and TopicConfig.of(_settings_to_follow(topic)).compacts:
+        settings[BEGUN] = str(now_ms)
     wanted = WantedTopic(topic.name, partitions=len(topic.epochs), configs=settings)
-    records = _with_epochs(create_topic(ground, wanted, topic.id), topic)
-    if ("remote.storage.enable", "true") in [
-        (record.name, record.value) for record in records if isinstance(record, ConfigRecord)
-    ]:
+    records = _with_epochs(create_topic(ground, wanted, topic.id, Actor.LINK), topic)
+    if ground.broker.log_diskless_enable:  # no other mirror begins in the cloud tier
         _raise_above_former(records, ground.image.offset)
-    if now_ms and "compact" in settings.get("cleanup.policy", ""):
-        records.append(_setting(ConfigKind.TOPIC, topic.name, BEGUN, str(now_ms)))
-    return records + _store(ground.image, topic.name, LinkedTopic(MirrorState.FOLLOWING, link))
+    return records
 
 
 def _raise_above_former(records: Iterable[MetadataRecord], offset: int) -> None:
@@ -289,14 +285,8 @@ def _ahead_of(epoch: int) -> int:
     return min(max(epoch, 0) + EPOCHS_AHEAD, _LARGEST_EPOCH)
 
 
-def _followed_settings(own: Mapping[str, str], topic: SourceTopic) -> list[MetadataRecord]:
-    wanted = {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
-    names = sorted(FOLLOWED & {*own, *wanted})
-    return [
-        _setting(ConfigKind.TOPIC, topic.name, name, wanted.get(name))
-        for name in names
-        if own.get(name) != wanted.get(name)
-    ]
+def _settings_to_follow(topic: SourceTopic) -> dict[str, str]:
+    return {name: value for name, value in (topic.settings or {}).items() if _fits(name, value)}
 
 
 def _fits(name: str, value: str) -> bool:
@@ -347,17 +337,13 @@ def leave_topics(
 
 
 def _store(image: MetadataImage, topic: str, after: LinkedTopic) -> list[MetadataRecord]:
-    """Returns the records that give a topic another state. All changes of a state go through here."""
+    """Returns the records that note a stop, a resumption or a deleted link. No rule of topics reads these notes."""
     before = linked_topic(image, topic)
     assert before.state is after.state or before.may_become(after.state), f"{before.state} to {after.state}"
     stored = before.settings()
     changed = {name: value for name, value in after.settings().items() if value != stored[name]}
-    return [_setting(ConfigKind.TOPIC, topic, name, value) for name, value in changed.items()]
+    return setting_records(ConfigKind.TOPIC, topic, changed)
 
 
 def _changed_meanwhile(topic: str) -> ApiError:
     return ApiError(ErrorCode.POLICY_VIOLATION, f"The topic {topic!r} has changed meanwhile: try again.")
-
-
-def _setting(kind: ConfigKind, resource: str, name: str, value: str | None) -> ConfigRecord:
-    return ConfigRecord(resource_type=kind, resource_name=resource, name=name, value=value)

@@ -15,7 +15,7 @@ from sprawl.config.librdkafka_settings import java_settings
 from sprawl.config.properties import parse_properties
 from sprawl.config.text_files import decode_text
 from sprawl.links.login import EXTENSION
-from sprawl.links.settings import LINK_DEFINITIONS, in_usual_case
+from sprawl.metadata.link_settings import LINK_DEFINITIONS, in_usual_case
 from sprawl.security.key_stores import KeyStoreError, pem_of, read_key_store, read_trust_store
 from sprawl.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, jaas_options
 

@@ -13,9 +13,9 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.config.definitions import split_list
 from sprawl.contract.link_calls import MirrorGap
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import has_link, link_settings
 from sprawl.metadata.notes import Notes
 from sprawl.metadata.records import MetadataRecord
 
@@ -109,7 +109,7 @@ def forget_facts(image: MetadataImage, link: str, prefixes: tuple[str, ...] = ("
 
 
 def _bootstrap_servers(image: MetadataImage, link: str) -> tuple[str, ...]:
-    return tuple(split_list(image.config(ConfigKind.LINK, link).get("bootstrap.servers", "")))
+    return link_settings(image, link).bootstrap_servers if has_link(image, link) else ()
 
 
 def fact_record(link: str, name: str, fact: object) -> MetadataRecord:

@@ -24,7 +24,7 @@ from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, OffsetOrigin, TopicNamePartition
-from sprawl.links.changes import is_followed, mirrors_of, promoted_topics
+from sprawl.links.changes import mirrors_of, promoted_topics
 from sprawl.links.group_offsets import (
     Ends,
     GroupHere,
@@ -39,7 +39,6 @@ from sprawl.links.group_offsets import (
     share_start,
     without_setbacks,
 )
-from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster, keep_looking
 from sprawl.links.source_groups import (
     SHARE,
@@ -55,8 +54,10 @@ from sprawl.links.source_groups import (
 )
 from sprawl.links.verify.groups import ComparedGroup, group_findings, refusal_finding
 from sprawl.links.verify.topics import promoted_at
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import EPOCHS, LinkedTopic, MirrorState
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import FORWARD, is_followed
+from sprawl.metadata.mirrors import EPOCHS, MirrorState
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.share.partition_state import SharePartitionKey
@@ -500,7 +501,7 @@ class GroupFollower:
             if not self._has(image, at.topic):
                 continue
             promotion = self._promoted_at(at)
-            shifted = promotion is not None or EPOCHS in image.config(ConfigKind.TOPIC, at.topic)
+            shifted = promotion is not None or EPOCHS in topic_settings(image, at.topic)
             offsets[at] = CommittedOffset(
                 position.offset if promotion is None or forwards else min(position.offset, promotion),
                 -1 if shifted else position.leader_epoch,
@@ -614,7 +615,7 @@ class GroupFollower:
 
     def _has(self, image: MetadataImage, name: str) -> bool:
         """Returns True if a topic here is the same as at the source."""
-        topic = LinkedTopic.of(image.config(ConfigKind.TOPIC, name))
+        topic = topic_settings(image, name).linked
         return topic.link == self._link and topic.state in (MirrorState.FOLLOWING, MirrorState.PROMOTED)
 
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import attribute
+from sprawl.config.definitions import attribute, canonical, text_of
 from sprawl.config.groups import GROUP_DEFINITIONS
 from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget, alter
 from sprawl.controller.config_descriptions import ConfigSource
@@ -22,6 +22,7 @@ from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.source_groups import SHARE, STREAMS, list_groups
 from sprawl.links.topic_settings import SourceSettings, read_settings
 from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.own_settings import group_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -70,7 +71,7 @@ def _needed(settings: SourceSettings, kind: str | None, broker: BrokerConfig) ->
             inherited = getattr(broker, attribute(f"group.{name}"), definition.default)
             if inherited is not None and _meaning(name, setting.value) != inherited:
                 needed[name] = setting.value
-    return needed
+    return canonical(GROUP_DEFINITIONS, needed)
 
 
 def _meaning(name: str, value: str) -> object:
@@ -84,7 +85,7 @@ def follow_group_settings(
     ground: Ground, group: str, needed: Mapping[str, str], before: Mapping[str, str] | None
 ) -> list[MetadataRecord]:
     """`before`: the needed values at the last look. Leaves out values that this cluster refuses."""
-    present = ground.image.config(ConfigKind.GROUP, group)
+    present = group_settings(ground.image, group).values
     changes = [
         ConfigChange(name, ConfigOperation.SET, value)
         for name, value in needed.items()
@@ -93,7 +94,7 @@ def follow_group_settings(
     changes += [
         ConfigChange(name, ConfigOperation.DELETE, None)
         for name, value in (before or {}).items()
-        if name not in needed and present.get(name) == value
+        if name not in needed and text_of(present.get(name)) == value
     ]
     change = partial(alter, ground.image, ground.broker, ConfigTarget(ConfigKind.GROUP, group))
     try:

@@ -13,10 +13,13 @@ from urllib.parse import quote_plus, urlencode, urlsplit
 import h11
 
 from sprawl.config.listeners import is_loopback
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
+from sprawl.security.key_stores import client_context
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.sasl import AWS_MSK_IAM, OAUTHBEARER, Credentials, SaslError, credentials_in, jaas_options, prove
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.links.aws_login import AwsSigner
@@ -149,3 +152,15 @@ class LinkLogin:
             raise SaslError(f"no token from {_URL}, status {answer.status}: check the client's id and secret") from None
         self._token = token
         self._renew_at = self._runtime.clock.monotonic() + _USED_PART * seconds
+
+
+def check_security(settings: LinkSettings) -> None:
+    """Reads certificates, which may take long. Raises `ApiError`."""
+    for_client = settings.for_client()
+    try:
+        if settings.has_login:
+            login_in(for_client)
+        if settings.encrypted:
+            client_context(for_client)
+    except (OSError, ValueError) as problem:
+        raise ApiError(ErrorCode.INVALID_CONFIG, f"the settings for TLS or login cannot be used: {problem}") from None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
+from functools import partial
 
 from sprawl.client.topic_client import BrokerRequests
 from sprawl.contract.calls import NoQuery
@@ -21,17 +22,27 @@ from sprawl.controller.controller import Controller
 from sprawl.links import changes, facts
 from sprawl.links.homes.orders import HomeOrders, refuse_any
 from sprawl.links.homes.topic_leaders import AskLeader
+from sprawl.links.login import check_security
 from sprawl.links.producer_ids import has_older_ids, why_not_forwarded
 from sprawl.links.refresh import plan_refresh
 from sprawl.links.secrets import LinkSecrets, without_secrets
 from sprawl.links.service import LinkService
-from sprawl.links.settings import FORWARD, LinkSettings, check_link_name, in_usual_case, with_start_time
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import missing_rights, survey
 from sprawl.links.verify.results import forget_results, mark_differing
 from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.link_settings import (
+    FORWARD,
+    LinkSettings,
+    check_link_name,
+    has_link,
+    in_usual_case,
+    link_settings,
+    stored_link,
+    with_start_time,
+)
 from sprawl.metadata.mirrors import MirrorState
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
@@ -68,7 +79,7 @@ class LinkOrders:
 
     def _describe_now(self, name: str) -> KnownLink:
         image = self._quorum.image
-        settings = changes.link_settings(image, name)
+        settings = stored_link(image, name)
         topics = changes.mirrors_of(image, name)
         linked = {topic: changes.linked_topic(image, topic) for topic in topics}
         known = KnownLink(
@@ -78,7 +89,7 @@ class LinkOrders:
             stale={topic: linked[topic].stale for topic in topics if linked[topic].stale},
             refusals={topic: why for topic in topics if (why := self.homes.refusals.get((name, topic)))},
             promoted=sorted(changes.promoted_topics(image, name)),
-            problem="the link is paused" if settings.get(changes.PAUSED) == "true" else "",
+            problem="the link is paused" if link_settings(image, name).paused else "",
             excluded=[topic for topic in topics if linked[topic].state is MirrorState.EXCLUDED],
         )
         if (service := self._service()) is not None:
@@ -89,8 +100,8 @@ class LinkOrders:
     async def _source(self, name: str, settings: Mapping[str, str] | None = None) -> AsyncIterator[SourceCluster]:
         """Connects with these settings, or with those of the link. Raises `ApiError`."""
         if settings is None:
-            settings = self._secrets.open(changes.link_settings(self._quorum.proposed, name))
-        exists = self._quorum.proposed.config(ConfigKind.LINK, name)
+            settings = self._secrets.open(stored_link(self._quorum.proposed, name))
+        exists = has_link(self._quorum.proposed, name)
         image = (lambda: self._quorum.image) if exists else None
         source = SourceCluster(name, LinkSettings.of(settings), self._runtime, image)
         try:
@@ -105,10 +116,10 @@ class LinkOrders:
         check_link_name(name)
         wanted = LinkSettings.of(settings)
         image = self._quorum.proposed
-        await self._runtime.in_thread(wanted.check_security)
+        await self._runtime.in_thread(partial(check_security, wanted))
         if wanted.sasl_mechanism == AWS_MSK_IAM:
             require(image, Capability.AWS_MSK_IAM)
-        if wanted.writes == FORWARD and before.get("writes") != FORWARD and has_older_ids(image):
+        if wanted.forwards and not LinkSettings.accepted(before).forwards and has_older_ids(image):
             first = "This cluster has producers whose ids the source may give out, too: set writes=forward later."
             if reason := why_not_forwarded(await self.homes.low_ids()) if image.features.get(LINKS) else first:
                 raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
@@ -149,7 +160,7 @@ class LinkOrders:
     async def alter(self, order: AlterLinkOrder) -> KnownLink:
         name = order.link_name
         wanted = with_start_time(in_usual_case(order.settings), self._runtime.clock.wall_ms())
-        before = changes.link_settings(self._quorum.proposed, name)
+        before = stored_link(self._quorum.proposed, name)
         values = {key: value for key, value in wanted.items() if value is not None}
         if wanted.keys() != {changes.PAUSED}:
             after = self._secrets.open({key: value for key, value in before.items() if key not in wanted}) | values
@@ -186,7 +197,7 @@ class LinkOrders:
             refuse_any({row.topic: row.problem for row in rows}, "deleted")
             await self._controller.commit(
                 lambda ground: (
-                    changes.refresh_topics(ground.image, image, topics)
+                    changes.refresh_topics(ground, image, topics)
                     + facts.forget_gaps(ground.image, name, topics)
                     + forget_results(ground.image, name, topics)
                 )

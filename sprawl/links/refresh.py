@@ -12,11 +12,13 @@ from typing import Final
 
 from sprawl.client.topic_client import EARLIEST, BrokerRequests, Leader, check, error_code, offsets_of
 from sprawl.contract.links import TopicOutcome
-from sprawl.links.changes import is_followed, linked_topic
+from sprawl.links.changes import linked_topic
 from sprawl.links.homes.failover import ends_of
 from sprawl.links.source import SourceCluster
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState, follows_retention
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import is_followed
+from sprawl.metadata.mirrors import LINK, PROMOTED, LinkedTopic, MirrorState
+from sprawl.metadata.own_settings import topic_settings
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 _KEEPING: Final = "`link failover` keeps the records in an ordinary topic"
@@ -56,7 +58,7 @@ async def _last_copy(
         return "this deletes the last copy of the former topic's records; `link failover` keeps it", False
     if linked_topic(image, topic).state is MirrorState.DIVERGED:
         return "this deletes the records that the source has lost; `link failover` keeps them", False
-    if follows_retention(image.config(ConfigKind.TOPIC, topic)):
+    if topic_settings(image, topic).follows_retention:
         return "", False
     starts = await offsets_of(nodes, {(topic, part.index): Leader(part.leader) for part in here.partitions}, EARLIEST)
     leaders = {(topic, part.partition_index): Leader(part.leader_id) for part in there.partitions}

@@ -13,7 +13,7 @@ from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from sprawl.gossip.envelope import expand, extract
-from sprawl.links.settings import LINK_DEFINITIONS
+from sprawl.metadata.link_settings import LINK_DEFINITIONS
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 HIDDEN: Final = "(hidden)"

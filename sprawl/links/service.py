@@ -27,7 +27,7 @@ from sprawl.contract.link_calls import (
 from sprawl.contract.link_findings import NodeFindings, RecordRange
 from sprawl.controller.controller import Controller
 from sprawl.links.acl_follower import AclFollower
-from sprawl.links.changes import PAUSED, mirrors_of
+from sprawl.links.changes import mirrors_of
 from sprawl.links.epoch_shift import EpochShift
 from sprawl.links.follower import FollowerServices, LinkFollower
 from sprawl.links.group_follower import GroupFollower, GroupServices
@@ -35,7 +35,6 @@ from sprawl.links.homes.promoting_leader import PromotingLeader
 from sprawl.links.homes.returning_leader import ReturningLeader
 from sprawl.links.producer_ids import low_ids
 from sprawl.links.secrets import LinkSecrets
-from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import Survey, until_room
 from sprawl.links.verify.topics import way_back_findings
@@ -43,7 +42,9 @@ from sprawl.links.watcher import LinkWatcher
 from sprawl.links.writes.back_writer import BackWriter, WrittenPartition
 from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.metadata.image import ConfigKind, MetadataImage, TopicIdPartition
-from sprawl.metadata.mirrors import EPOCHS, LINK, LinkedTopic, MirrorState
+from sprawl.metadata.link_settings import FORWARD, LinkSettings, link_settings, stored_link
+from sprawl.metadata.mirrors import LINK, LinkedTopic, MirrorState
+from sprawl.metadata.own_settings import topic_settings, topics_that_set
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.raft.quorum import MetadataQuorum
@@ -188,9 +189,9 @@ class LinkService:
     async def _change_links(self, image: MetadataImage) -> bool:
         """Starts and stops links as the image says. Returns True if there are others now."""
         wanted = {
-            name: stored
-            for name, stored in image.configs.get(ConfigKind.LINK, {}).items()
-            if stored.get(PAUSED) != "true"
+            name: stored_link(image, name)
+            for name in image.configured(ConfigKind.LINK)
+            if not link_settings(image, name).paused
         }
         changed = False
         self._unusable = {}
@@ -220,10 +221,10 @@ class LinkService:
 
     def _change_topic(self, image: MetadataImage, name: str) -> None:
         self._unready.discard(name)
-        own = image.config(ConfigKind.TOPIC, name)
-        linked = LinkedTopic.of(own)
+        own = topic_settings(image, name)
+        linked = own.linked
         copier = self._copier_of(linked)
-        shifts = EpochShift.read(own.get(EPOCHS, ""))
+        shifts = EpochShift.read(own.epoch_shifts)
         former_copier, former = self._led.pop(name, (None, []))
         led: list[TopicIdPartition] = []
         if copier is not None:
@@ -371,8 +372,8 @@ class LinkService:
     def stopped(self) -> dict[str, tuple[str, str]]:
         """Returns topics that no longer follow or are stale, with the link and the reason, without those that an
         operator excluded. Only the controller tells them."""
-        topics = self._quorum.image.configs.get(ConfigKind.TOPIC, {}) if self._quorum.in_charge else {}
-        mirrors = {name: LinkedTopic.of(own) for name, own in topics.items() if LINK in own}
+        topics = topics_that_set(self._quorum.image, LINK) if self._quorum.in_charge else ()
+        mirrors = {topic.name: own.linked for topic, own in topics}
         return {
             name: (mirror.link, reason)
             for name, mirror in mirrors.items()

@@ -24,8 +24,8 @@ from typing import Final, Protocol, TypeVar, cast
 from sprawl.client.topic_client import Leader, Place, fetch_of
 from sprawl.links.facts import SourceIdentity, source_identity
 from sprawl.links.login import LinkLogin
-from sprawl.links.settings import LinkSettings
 from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.runtime import Runtime
 from sprawl.security.key_stores import client_context
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, UnsupportedError

@@ -19,11 +19,11 @@ from sprawl.controller.topic_changes import Ground
 from sprawl.controller.wanted_replicas import default_replicas
 from sprawl.links.changes import mirrors_of, promoted_topics, why_not_followed
 from sprawl.links.fetcher import whole_batches
-from sprawl.links.settings import FORWARD, LinkSettings
 from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.topic_settings import SourceSettings, read_settings, why_unknown
 from sprawl.links.watcher import check_source, source_topic, topics_to_follow
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import FORWARD, LinkSettings
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation

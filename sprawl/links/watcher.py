@@ -7,7 +7,7 @@ The decisions are in `changes.py`. A look at the source costs one request for it
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
@@ -16,13 +16,15 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.controller.controller import Controller
 from sprawl.controller.topic_changes import Ground
-from sprawl.links.changes import SourceTopic, follow_topic, is_followed, leave_topics, why_not_followed
+from sprawl.links.changes import SourceTopic, follow_topic, leave_topics, why_not_followed
 from sprawl.links.facts import SourceIdentity, remember_source, source_identity
 from sprawl.links.group_settings import GroupSettingsFollower
 from sprawl.links.source import SourceCluster, keep_looking, settings_requests
 from sprawl.links.topic_settings import WATCHED, SourceSettings, read_settings, settings_to_copy, why_unknown
 from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.link_settings import is_followed
 from sprawl.metadata.notes import all_notes
+from sprawl.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -70,7 +72,7 @@ class LinkWatcher:
         self._looks = 0
         self._done: tuple[object, ...] = ()
         """Parts of the image at the end of the latest look, if nothing was left to do."""
-        self._settled: dict[str, tuple[SourceTopic, TopicImage | None, Mapping[str, str]]] = {}
+        self._settled: dict[str, tuple[SourceTopic, TopicImage | None, OwnTopicSettings]] = {}
         """Topics that needed no change, with what was known of them at the source and here."""
         self.source_id = ""
         """Cluster id of the source; empty until it has answered."""
@@ -139,7 +141,7 @@ class LinkWatcher:
     def _relevant(self) -> tuple[object, ...]:
         """Returns the parts of the image on which the decisions depend."""
         image = self._image()
-        settings = image.configs.get(ConfigKind.TOPIC), image.configs.get(ConfigKind.BROKER)
+        settings = image.revision(ConfigKind.TOPIC), image.revision(ConfigKind.BROKER)
         return image.topics, *settings, image.brokers, all_notes(image)
 
     def _is_done(self, before: tuple[object, ...]) -> bool:
@@ -176,7 +178,7 @@ class LinkWatcher:
             reason = why_not_followed(image, self._name, topic) or why_unknown(settings)
             raise ApiError(ErrorCode.POLICY_VIOLATION, reason)
         before = self._settled.get(topic.name)
-        now = topic, image.topics.get(topic.name), image.config(ConfigKind.TOPIC, topic.name)
+        now = topic, image.topics.get(topic.name), topic_settings(image, topic.name)
         if before is not None and before[0] == topic and before[1] is now[1] and before[2] is now[2]:
             return []
         records = follow_topic(ground, self._name, topic, self._clock.wall_ms())

@@ -17,10 +17,12 @@ from sprawl.metadata.deleted_topics import deleted_topics
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import EVENTS_TOPIC, LOAD_TOPIC, SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind, MetadataImage
 from sprawl.metadata.notes import Notes
+from sprawl.metadata.own_settings import (
+    OwnTopicSettings,
+)
 from sprawl.metadata.records import ConfigRecord, MetadataRecord
 from sprawl.metadata.snapshots import records_of_image
 
-PROTECTION: Final = "sprawl.delete.protection"
 _SCHEMA_IDS: Final = Notes("schema ids", key_type=str, value_type=int)
 _FLOOR: Final = "floor"
 _SCHEMA_IDS_SKIPPED: Final = 1_000_000
@@ -162,9 +164,9 @@ RESTORED_SETTINGS: Final = tuple(
 _VERBATIM: Final = tuple(kind for item in CLUSTER_STATE if item.verbatim for kind in item.records)
 
 
-def is_protected(topic: str, own: Mapping[str, str]) -> bool:
-    """Returns True if clients must not delete the topic or its records. `own`: the settings that the topic has."""
-    return own[PROTECTION].strip().lower() == "true" if PROTECTION in own else topic in STATE_TOPICS
+def is_protected(topic: str, own: OwnTopicSettings) -> bool:
+    """Returns True if clients must not delete the topic or its records."""
+    return topic in STATE_TOPICS if own.protection is None else own.protection
 
 
 def verbatim_records(image: MetadataImage) -> list[MetadataRecord]:

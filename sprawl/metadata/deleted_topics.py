@@ -18,10 +18,15 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.config.delays import target_of
+from sprawl.config.definitions import canonical
+from sprawl.config.topics import TOPIC_DEFINITIONS
 from sprawl.metadata.capabilities import Capability, brokers_without
-from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, StoredSettings, TopicImage
 from sprawl.metadata.notes import Notes, all_notes
+from sprawl.metadata.own_settings import (
+    OwnTopicSettings,
+    topic_settings,
+)
 from sprawl.metadata.records import MetadataRecord
 
 _RESOURCE: Final = "deleted topic "
@@ -49,7 +54,7 @@ class DeletedPartition(msgspec.Struct, frozen=True, array_like=True):
 @dataclass(frozen=True, slots=True)
 class DeletedTopic:
     id: UUID
-    note: Mapping[str, str]
+    note: StoredSettings
 
     @property
     def name(self) -> str:
@@ -74,19 +79,17 @@ class DeletedTopic:
         return self.note.get(_RETURNING, "")
 
     @property
-    def diskless(self) -> bool:
-        return self.note.get(f"{_SETTING}diskless.enable") == "true"
-
-    @property
-    def tiered(self) -> bool:
-        return self.note.get(f"{_SETTING}remote.storage.enable", "").strip().lower() == "true"
-
-    def settings(self) -> dict[str, str]:
-        return {key.removeprefix(_SETTING): value for key, value in self.note.items() if key.startswith(_SETTING)}
+    def settings(self) -> OwnTopicSettings:
+        return self.note.parsed(_noted_settings)
 
     def partitions(self) -> Iterator[DeletedPartition]:
         for first in range(0, self.partition_count, _PARTITIONS_PER_VALUE):
             yield from msgspec.json.decode(self.note[f"{_PARTITIONS}{first}"], type=list[DeletedPartition])
+
+
+def _noted_settings(note: Mapping[str, str]) -> OwnTopicSettings:
+    texts = {key.removeprefix(_SETTING): value for key, value in note.items() if key.startswith(_SETTING)}
+    return OwnTopicSettings.parse(texts)
 
 
 def deleted_topics(image: MetadataImage) -> Iterator[DeletedTopic]:
@@ -122,26 +125,26 @@ def is_live_or_kept(image: MetadataImage, topic_id: UUID) -> bool:
 def note_deletion(image: MetadataImage, topic: TopicImage, now_ms: int) -> list[MetadataRecord]:
     """Returns the note of a topic that is removed in the same batch."""
     note = {_NAME: topic.name, _DELETED_MS: str(now_ms), _PARTITION_COUNT: str(len(topic.partitions))}
-    settings = image.config(ConfigKind.TOPIC, topic.name)
+    settings = topic_settings(image, topic.name)
     if obstacle := why_not_kept(image, settings):
         note[_OBSTACLE] = obstacle
     else:
-        note |= {_SETTING + key: value for key, value in settings.items()}
+        note |= {_SETTING + key: value for key, value in canonical(TOPIC_DEFINITIONS, settings.stored_text).items()}
         note |= _encoded_partitions(topic)
     return [_note_of(topic.id).put(key, value) for key, value in note.items()]
 
 
-def why_not_kept(image: MetadataImage, settings: Mapping[str, str]) -> str:
+def why_not_kept(image: MetadataImage, settings: OwnTopicSettings) -> str:
     """Returns the reason why the deletion of a topic with these settings is final; empty if it can be undone."""
     if older := brokers_without(image, Capability.UNDELETE):
         return f"broker {', '.join(map(str, older))} ran an older version, which keeps no deleted topics"
     return why_kind_is_not_kept(settings)
 
 
-def why_kind_is_not_kept(settings: Mapping[str, str]) -> str:
-    if settings.get("sprawl.link"):
+def why_kind_is_not_kept(settings: OwnTopicSettings) -> str:
+    if settings.linked.is_mirror:
         return "mirrors are not kept: the link copies the topic again"
-    if target_of(settings):
+    if settings.delivers_to:
         return "delay topics are not kept"
     return ""
 

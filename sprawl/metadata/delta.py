@@ -19,6 +19,7 @@ from sprawl.metadata.image import (
     ListenerImage,
     MetadataImage,
     PartitionImage,
+    StoredSettings,
     TopicImage,
     TopicsChanged,
 )
@@ -267,12 +268,12 @@ class _Delta:
             found = self._partitions[topic_id] = list(topic.partitions)
         return found
 
-    def _configs(self) -> Mapping[ConfigKind, Mapping[str, Mapping[str, str]]]:
+    def _configs(self) -> Mapping[ConfigKind, Mapping[str, StoredSettings]]:
         configs = CopyOnWrite(self._image.configs)
         of_kinds = {kind: CopyOnWrite(configs.now.get(kind, {})) for kind, _ in self._settings}
         for (kind, name), settings in self._settings.items():
             if settings != self._image.config(kind, name):
-                of_kinds[kind].put(name, settings)
+                of_kinds[kind].put(name, StoredSettings(settings))
                 configs.put(kind, of_kinds[kind].now)
                 if kind is ConfigKind.TOPIC:
                     self._changed[name] = None

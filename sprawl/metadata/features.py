@@ -6,14 +6,13 @@ take part, the levels of a new cluster, and the records that change a level.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
-from sprawl.config.topics import TRAFFIC_DROP_LEVEL
-from sprawl.metadata.capabilities import Capability, require
+from sprawl.metadata.capabilities import Capability
 from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.records import FeatureLevelRecord, MetadataRecord
 from sprawl.metadata.voters import KRAFT_VERSION
@@ -33,9 +32,6 @@ _RELEASES: Final = [
 _RELEASE_LEVELS: Final = {name: level for level, name in enumerate(_RELEASES, 7)}
 _NEW_RECORDS: Final = (7, 8, 11, 13, 14, 15, 17, 23, 30, 32, 33)
 """Levels of `metadata.version` that changed Kafka's records. A cluster cannot be lowered below one that it has."""
-
-_FIRST_TOPIC_SETTING: Final = "sprawl.durability"
-"""The only topic setting besides Kafka's that brokers below this level know. They stop at others; later ones do not."""
 
 TRANSACTION_VERSION: Final = "transaction.version"
 """Level 2 makes clients use the transaction protocol of KIP-890. The broker still serves older clients."""
@@ -136,19 +132,6 @@ def _check_on(subject: str, feature: str, finalized: Mapping[str, int]) -> None:
 check_share_groups = partial(_check_on, "share groups", SHARE_VERSION)
 check_consumer_groups = partial(_check_on, "groups of the consumer protocol", GROUP_VERSION)
 check_streams_groups = partial(_check_on, "streams groups", STREAMS_VERSION)
-
-
-def check_topic_settings(image: MetadataImage, names: Collection[str]) -> None:
-    """Refuses settings at which an older registered broker would stop, or that it would ignore. Raises `ApiError`."""
-    if "sprawl.table.erase.lag.ms" in names:
-        require(image, Capability.TABLE_ERASURE)
-    if TRAFFIC_DROP_LEVEL in names:
-        require(image, Capability.TRAFFIC_DROPS)
-    if any(
-        name.startswith(("confluent.", "diskless.", "redpanda.", "sprawl.")) and name != _FIRST_TOPIC_SETTING
-        for name in names
-    ):
-        require(image, Capability.OWN_TOPIC_SETTINGS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, KeysView, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from types import MappingProxyType
-from typing import Final
+from typing import Any, Final, TypeVar, cast
 from uuid import UUID
 
 from sprawl.metadata.security_image import NO_SECURITY, SecurityImage
@@ -38,8 +38,27 @@ CLUSTER_WIDE: Final = ""
 """The resource name that broker settings for all brokers are kept under."""
 TopicIdPartition = tuple[UUID, int]
 """A partition: the id of its topic, and its index."""
-NO_SETTINGS: Final[Mapping[str, str]] = MappingProxyType({})
-NO_RESOURCES: Final[Mapping[str, Mapping[str, str]]] = MappingProxyType({})
+T = TypeVar("T")
+
+
+class StoredSettings(dict[str, str]):
+    """The settings of one resource, as text. Images share the object until a setting changes, and never modify it."""
+
+    __slots__ = ("_parsed",)
+
+    def __init__(self, texts: Mapping[str, str]) -> None:
+        super().__init__(texts)
+        self._parsed: dict[object, Any] = {}
+
+    def parsed(self, parse: Callable[[Mapping[str, str]], T]) -> T:
+        """Returns the result of `parse`, which runs only once."""
+        if parse not in self._parsed:
+            self._parsed[parse] = parse(dict(self))  # a copy, so that no cycle keeps replaced settings alive
+        return cast(T, self._parsed[parse])
+
+
+NO_SETTINGS: Final = StoredSettings({})
+NO_RESOURCES: Final[Mapping[str, StoredSettings]] = MappingProxyType({})
 
 
 def is_own_topic(name: str | None, is_internal: bool) -> bool:
@@ -163,7 +182,7 @@ class MetadataImage:
     topics: Mapping[str, TopicImage] = field(default_factory=dict)
     topics_by_id: Mapping[UUID, TopicImage] = field(default_factory=dict)
     brokers: Mapping[int, BrokerImage] = field(default_factory=dict)
-    configs: Mapping[ConfigKind, Mapping[str, Mapping[str, str]]] = field(default_factory=dict)
+    configs: Mapping[ConfigKind, Mapping[str, StoredSettings]] = field(default_factory=dict)
     features: Mapping[str, int] = field(default_factory=dict)
     """The level each feature is finalized at."""
     next_producer_id: int = 0
@@ -199,14 +218,14 @@ class MetadataImage:
         if told is not tells:
             yield from (name for name in (*tells, *told) if told.get(name) is not tells.get(name))
 
-    def config(self, kind: ConfigKind, name: str) -> Mapping[str, str]:
-        """The settings kept for a resource; empty if there are none."""
+    def config(self, kind: ConfigKind, name: str) -> StoredSettings:
+        """Returns a resource's text, to store or describe it. Decisions read `own_settings.py` and `settings.py`."""
         of_kind = self.configs.get(kind)
         return NO_SETTINGS if of_kind is None else of_kind.get(name, NO_SETTINGS)
 
-    def is_diskless(self, topic: str) -> bool:
-        """Returns True if the records of a topic are in the object store only. Its replicas are nodes without data."""
-        return self.config(ConfigKind.TOPIC, topic).get("diskless.enable") == "true"
+    def revision(self, kind: ConfigKind) -> object:
+        """Returns the same object for two images if no setting of this kind has changed between them."""
+        return self.configs.get(kind, NO_RESOURCES)
 
     def configured(self, kind: ConfigKind) -> Iterator[str]:
         """The resources of a kind that have settings."""

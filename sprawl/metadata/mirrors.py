@@ -1,4 +1,4 @@
-"""Rules for mirrors: topics whose records come from another cluster, through a link.
+"""The states of mirrors: topics whose records come from another cluster, through a link.
 
 The topic setting `sprawl.link` names the link. Records, offsets and most settings of a mirror are the source's. Only
 `sprawl/links` changes them. `LinkedTopic` reads and writes the settings that store a topic's `MirrorState`.
@@ -7,7 +7,7 @@ The topic setting `sprawl.link` names the link. Records, offsets and most settin
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import Enum
 from typing import Final
 
@@ -156,50 +156,6 @@ def _read_stop(stored: str) -> tuple[MirrorState, str]:
     if code in _STOP_CODES:
         return _STOP_CODES[code], reason
     return STOPS_OF_OLDER_NODES.get(stored, MirrorState.DIVERGED), stored
-
-
-def check_mirror_settings(topic: str, before: Mapping[str, str], after: Mapping[str, str]) -> None:
-    """Refuses changes that only a link makes. Raises `ApiError`."""
-    changed = {name for name in {*before, *after} if before.get(name) != after.get(name)}
-    if changed & LINKS_OWN:
-        raise ApiError(ErrorCode.INVALID_CONFIG, f"{LINK} cannot be set: use `sprawl-admin link`.")
-    if LINK in before and (followed := sorted(changed & FOLLOWED)):
-        raise ApiError(
-            ErrorCode.POLICY_VIOLATION,
-            f"{', '.join(followed)} of {topic} cannot be changed here, because the topic follows another cluster "
-            f"through the link {before[LINK]!r}: change it there.",
-        )
-
-
-def kept_settings(own: Mapping[str, str]) -> dict[str, str]:
-    """Returns the settings of a topic that stay if a client resets all."""
-    kept = FOLLOWED | LINKS_OWN if LINK in own else LINKS_OWN
-    return {name: value for name, value in own.items() if name in kept}
-
-
-def check_may_grow(topic: str, own: Mapping[str, str]) -> None:
-    """Refuses new partitions for a mirror, which has as many as its source. Raises `ApiError`."""
-    if LINK in own:
-        raise ApiError(
-            ErrorCode.POLICY_VIOLATION,
-            f"{topic} follows another cluster through the link {own[LINK]!r}: add the partitions there.",
-        )
-
-
-def follows_retention(own: Mapping[str, str]) -> bool:
-    """Returns True if the source decides which old records a topic with these settings keeps."""
-    return LINK in own and not any(name in own for name in RETENTION)
-
-
-def mirror_config(config: TopicConfig, own: Mapping[str, str]) -> TopicConfig:
-    """Returns the settings that the logs of a mirror obey. `own`: those that the topic itself has.
-
-    This cluster's default for retention never applies, because the source may keep its records for longer."""
-    return replace(
-        config,
-        retention_ms=config.retention_ms if "retention.ms" in own else -1,
-        retention_bytes=config.retention_bytes if "retention.bytes" in own else -1,
-    )
 
 
 def refuse_producer(topic: str, config: TopicConfig) -> ApiError:

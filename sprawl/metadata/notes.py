@@ -17,7 +17,7 @@ from uuid import UUID
 
 import msgspec
 
-from sprawl.metadata.image import NO_RESOURCES, ConfigKind, MetadataImage
+from sprawl.metadata.image import NO_RESOURCES, ConfigKind, MetadataImage, StoredSettings
 from sprawl.metadata.records import ConfigRecord, MetadataRecord
 
 K = TypeVar("K")
@@ -59,7 +59,7 @@ class Notes(Generic[K, V]):
         return ConfigRecord(resource_type=_KIND, resource_name=self.name, name=key, value=text)
 
 
-def all_notes(image: MetadataImage) -> Mapping[str, Mapping[str, str]]:
+def all_notes(image: MetadataImage) -> Mapping[str, StoredSettings]:
     """Returns the stored maps by name. Two images have the same object if no note has changed between them."""
     return image.configs.get(_KIND, NO_RESOURCES)
 

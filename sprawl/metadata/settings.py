@@ -25,7 +25,10 @@ from sprawl.metadata.image import (
     ConfigKind,
     MetadataImage,
 )
-from sprawl.metadata.mirrors import mirror_config
+from sprawl.metadata.own_settings import (
+    OwnTopicSettings,
+    topic_settings,
+)
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger("sprawl.quorum.settings")
@@ -45,7 +48,7 @@ class _Settings:
     broker: BrokerConfig
     plain_topic: TopicConfig
     """Settings of a topic that has none of its own."""
-    topics: dict[str, tuple[Mapping[str, str], TopicConfig]] = field(default_factory=dict)
+    topics: dict[str, tuple[OwnTopicSettings, TopicConfig]] = field(default_factory=dict)
 
 
 class ClusterSettings:
@@ -97,23 +100,19 @@ class ClusterSettings:
             segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
             return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)
         if topic == SCHEMAS_TOPIC:
-            config = replace(
-                config, sprawl_delete_protection=is_protected(topic, image.config(ConfigKind.TOPIC, topic))
-            )
-        if config.sprawl_link:
-            return mirror_config(config, image.config(ConfigKind.TOPIC, topic))
+            config = replace(config, sprawl_delete_protection=is_protected(topic, topic_settings(image, topic)))
         return config
 
     def topic(self, image: MetadataImage, name: str) -> TopicConfig:
-        """The settings as they were made."""
+        """Returns a topic's own settings over the defaults in force."""
         settings = self._of(image)
-        own = image.config(ConfigKind.TOPIC, name)
-        if not own:
+        own = topic_settings(image, name)
+        if not own.values:
             settings.topics.pop(name, None)
             return settings.plain_topic
         found = settings.topics.get(name)
         if found is None or found[0] is not own:
-            found = settings.topics[name] = (own, TopicConfig.accepted(own, settings.broker))
+            found = settings.topics[name] = (own, own.in_force(settings.broker))
         return found[1]
 
 

@@ -12,9 +12,9 @@ from typing import Final
 from sprawl.contract.client_facts import ClientFactsQuery, ClientName, FetchPosition, NodeClientFacts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
-from sprawl.operations.loads import is_overloaded
 from sprawl.partitions.fetch_sessions import FetchSession
 from sprawl.reporting.history import NodeHistory
+from sprawl.reporting.node_load import is_overloaded
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.config.delays import target_of
+from sprawl.config.delays import DELIVER_TO
 from sprawl.contract.deliveries import DUE, WAITING_COUNT, DuePartition, DueQuery
 from sprawl.contract.topics import OneTopic
 from sprawl.coordinators.topic import CoordinatorKind
@@ -72,7 +72,7 @@ class DelaysFeature(NodeFeature):
     async def _run(self) -> None:
         node = self._node
         await self._remove_store()
-        await node.until_topic(target_of)
+        await node.until_topic(DELIVER_TO, lambda own: own.delivers_to)
         await import_in_thread(node.runtime.in_thread, "sprawl.delays.service")
         from sprawl.delays.service import DelayService  # few clusters have delay topics
 

@@ -36,9 +36,9 @@ from sprawl.contract.topics import OneTopic
 from sprawl.controller.controller import Controller
 from sprawl.controller.topic_changes import Ground
 from sprawl.controller.undeletion import (
-    TABLE_MODE,
     Holdings,
     Undeletion,
+    admit_again,
     check_may_return,
     copies,
     missing_partitions,
@@ -114,7 +114,7 @@ class DeletedTopicOrders:
 
     def _row(self, image: MetadataImage, deleted: DeletedTopic, holdings: Holdings) -> KeptTopic:
         kept_until = deleted.deleted_ms + self._controller.ground().broker.sprawl_deleted_topic_retention_ms
-        tiered = range(deleted.partition_count) if deleted.tiered else ()
+        tiered = range(deleted.partition_count) if deleted.settings.is_tiered else ()
         return KeptTopic(
             name=deleted.name,
             id=deleted.id,
@@ -149,7 +149,7 @@ class DeletedTopicOrders:
             self._audit.done(
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
-        warnings = _warnings(deleted, replaced)
+        warnings = _warnings(replaced) + admit_again(self._controller.ground(), deleted, name).report
         replaced_id = UNSET if replaced is None else replaced.id
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
 
@@ -311,7 +311,7 @@ def _is_same_run(before: MetadataImage, now: MetadataImage, node: int) -> bool:
     return broker is not None and broker.active and broker.epoch == before.brokers[node].epoch
 
 
-def _warnings(deleted: DeletedTopic, replaced: TopicImage | None) -> list[str]:
+def _warnings(replaced: TopicImage | None) -> list[str]:
     """Returns what the operator has to do after the undeletion."""
     warnings = []
     if replaced is not None:
@@ -319,6 +319,4 @@ def _warnings(deleted: DeletedTopic, replaced: TopicImage | None) -> list[str]:
             f"the topic that had the name {replaced.name} is deleted in exchange, with its records: "
             f"`topic undelete {replaced.id} --as NAME` brings them back"
         )
-    if (mode := deleted.settings().get(TABLE_MODE, "off")) != "off":
-        warnings.append(f"the topic's table does not come back: set {TABLE_MODE}={mode} to write its records to one")
     return warnings

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.own_settings import OwnTopicSettings, topics_that_set
 from sprawl.reporting.producer_traffic import ProducerTraffic
 
 if TYPE_CHECKING:
@@ -67,14 +68,14 @@ class NodeParts:
         """Returns the settings with their later changes."""
         return self.settings.broker(self.quorum.image)
 
-    async def until_topic(self, is_wanted: Callable[[Mapping[str, str]], object]) -> None:
-        """Waits for a topic whose own settings are wanted. Looks at the settings only if they have changed."""
+    async def until_topic(self, key: str, is_wanted: Callable[[OwnTopicSettings], object]) -> None:
+        """Waits for a topic with a wanted value for a setting. Looks at the settings only if they have changed."""
         seen = None
 
         def has_topic(image: MetadataImage) -> bool:
             nonlocal seen
-            before, seen = seen, image.configs.get(ConfigKind.TOPIC, {})
-            return seen is not before and any(map(is_wanted, seen.values()))
+            before, seen = seen, image.revision(ConfigKind.TOPIC)
+            return seen is not before and any(is_wanted(own) for _, own in topics_that_set(image, key))
 
         await self.quorum.until(has_topic)
 

@@ -120,7 +120,7 @@ class GroupsFeature(NodeFeature):
         return [(place.topic_id, place.partition, former.offset) for place, former in saved.items()]
 
     async def _let_retention_wait(self) -> None:
-        await self._node.until_topic(lambda settings: settings.get(WAIT_GROUPS))
+        await self._node.until_topic(WAIT_GROUPS, lambda own: own.awaited_groups)
         await self.retention_waits.run()
 
     def _share_group_begins_at(self, group_id: str) -> int | None:

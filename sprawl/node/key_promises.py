@@ -19,9 +19,10 @@ from sprawl.client.topic_client import EARLIEST, LATEST, TopicClient, check
 from sprawl.config.share_groups import KEY_ORDER
 from sprawl.contract.deliveries import WAITING_COUNT
 from sprawl.contract.topics import OneTopic
-from sprawl.controller.delay_topics import delay_topics_of
+from sprawl.controller.topic_rules.delays import delay_topics_of
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
 from sprawl.metadata.image import ConfigKind, TopicImage
+from sprawl.metadata.own_settings import group_settings, topic_settings
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
 from sprawl.runtime.turns import InThread
@@ -67,7 +68,8 @@ class KeyPromises:
         """Returns the promise that would break and what to do, or an empty text. Raises `ApiError`, `ClientError`."""
         image = self._cluster.image
         is_read_in_order = False
-        for group_id, own in image.configs.get(ConfigKind.GROUP, {}).items():
+        for group_id in image.configured(ConfigKind.GROUP):
+            own = group_settings(image, group_id)
             if own.get(KEY_ORDER, KeyOrderMode.OFF) == KeyOrderMode.OFF:
                 continue
             reset = OffsetReset.parse(own.get("share.auto.offset.reset", "latest"))
@@ -90,7 +92,7 @@ class KeyPromises:
                     f"--to-earliest --yes`. If it is not used, set {KEY_ORDER}=off."
                 )
         for delay_topic in delay_topics_of(image, topic.name):
-            cancels = "compact" in image.config(ConfigKind.TOPIC, delay_topic.name).get("cleanup.policy", "")
+            cancels = topic_settings(image, delay_topic.name).in_force(None).compacts  # it has its own policy
             if (cancels or is_read_in_order) and (waiting := await self._waiting(delay_topic)):
                 harm = "could not be replaced or cancelled" if cancels else "would not keep the order of their keys"
                 return (

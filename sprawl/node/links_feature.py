@@ -31,6 +31,8 @@ from sprawl.contract.link_findings import LinkFinding, NodeFindings, RecordRange
 from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.metadata.features import LINKS
 from sprawl.metadata.image import ConfigKind, TopicIdPartition
+from sprawl.metadata.link_settings import has_link, link_settings
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -53,8 +55,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_WRITES: Final = "writes"
-_FORWARD: Final = "forward"
 _LANE: Final = "links"
 FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
@@ -109,7 +109,7 @@ class LinksFeature(NodeFeature):
         node = self._node
         if node.config.sprawl_follow or node.config.sprawl_follow_config:
             await self._create_first()
-        await node.quorum.until(lambda image: bool(image.configs.get(ConfigKind.LINK)))
+        await node.quorum.until(lambda image: any(image.configured(ConfigKind.LINK)))
         await import_in_thread(node.runtime.in_thread, "sprawl.links.service")
         await import_in_thread(node.runtime.in_thread, "sprawl.links.verify.orders")
         from sprawl.links.follower import FollowerServices  # few clusters have links
@@ -193,7 +193,7 @@ class LinksFeature(NodeFeature):
                 await sleep(_PAUSE)
             else:
                 return
-        if not node.image().config(ConfigKind.LINK, FIRST_LINK):
+        if not has_link(node.image(), FIRST_LINK):
             why = f"the link {FIRST_LINK} was deleted: `sprawl-admin link create`"
             log.info("not following %s, because %s", addresses, why)
 
@@ -250,7 +250,7 @@ class LinksFeature(NodeFeature):
         method: Callable[[VerifyOrders], Callable[[Requester, Q], Awaitable[A]]],
     ) -> None:
         async def answer(requester: Requester, order: Q) -> A:
-            if self._node.image().configs.get(ConfigKind.LINK):
+            if any(self._node.image().configured(ConfigKind.LINK)):
                 await self._running.wait()
             if self._verify_orders is None:
                 check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
@@ -324,9 +324,7 @@ class LinksFeature(NodeFeature):
         self._metadata.events.note(event, partition.topic, reason)
 
     def _follows_start(self, topic: str) -> bool:
-        from sprawl.metadata.mirrors import follows_retention
-
-        return follows_retention(self._node.image().config(ConfigKind.TOPIC, topic))
+        return topic_settings(self._node.image(), topic).follows_retention
 
     def pass_on(
         self,
@@ -342,8 +340,8 @@ class LinksFeature(NodeFeature):
         is_held = partition.replica.holds_producers
         if not partition.leading or not (config.sprawl_link or is_held) or config.sprawl_link_stopped:
             return None
-        writes = self._node.image().config(ConfigKind.LINK, config.sprawl_link).get(_WRITES)
-        if config.sprawl_link and writes != _FORWARD:
+        image, link = self._node.image(), config.sprawl_link
+        if link and not (has_link(image, link) and link_settings(image, link).forwards):
             return None
         if config.sprawl_link and header.is_transactional:
             raise ApiError(

@@ -34,11 +34,11 @@ from sprawl.metadata.image import (
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
     TIER_TOPIC,
-    ConfigKind,
     MetadataImage,
     TopicIdPartition,
     TopicImage,
 )
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
 from sprawl.metadata.voters import NOBODY, Address, QuorumState, ReplicaKey, Voters, keep, state_in
 from sprawl.node.node import GIVEN_UP_KEY, power_failed
@@ -144,7 +144,7 @@ class StoppedNode:
 
 
 def _keeping_all(image: MetadataImage, topic: TopicImage) -> TopicConfig:
-    config = TopicConfig.of(image.config(ConfigKind.TOPIC, topic.name))
+    config = topic_settings(image, topic.name).in_force(None)
     return replace(config, retention_ms=-1, retention_bytes=-1, local_retention_ms=-1, local_retention_bytes=-1)
 
 
@@ -255,7 +255,7 @@ async def _log_ends(
     """Opens the logs of partitions without a complete replica."""
     wanted: dict[int, list[TopicIdPartition]] = defaultdict(list)
     for topic, partition in all_partitions(image):
-        if not image.is_diskless(topic.name) and not survivors.complete(topic, partition):
+        if not topic_settings(image, topic.name).is_diskless and not survivors.complete(topic, partition):
             for node_id in survivors.holders(topic, partition):
                 wanted[node_id].append((topic.id, partition.index))
     ends: dict[TopicIdPartition, dict[int, tuple[int, int]]] = defaultdict(dict)

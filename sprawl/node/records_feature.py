@@ -13,7 +13,6 @@ from sprawl.any_node.produce import AnyNodeProduce
 from sprawl.any_node.relay import NodeRelays, open_relay
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
-from sprawl.config.topics import TopicConfig
 from sprawl.contract.nodes import RELAY
 from sprawl.controller.brokers import BrokerRegistration
 from sprawl.controller.cluster_control import HeartbeatTimes
@@ -126,7 +125,7 @@ class RecordsFeature(NodeFeature):
             damaged=lambda: self._repair.due(),
             surely_leading=lambda: self.lifecycle.surely_active,
             diskless=lambda: None if tiering is None else tiering.diskless,
-            config_from=lambda own: TopicConfig.accepted(own, node.present()),
+            config_from=lambda own: own.in_force(node.present()),
         )
 
     def _registration(self) -> BrokerRegistration:

@@ -7,10 +7,10 @@ from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.config.tables import TABLES_FILE, can_write_tables, has_table
+from sprawl.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.contract.nodes import COMMIT_TABLE
 from sprawl.contract.topics import OneTopic
-from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.own_settings import topics_that_set
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
@@ -54,7 +54,7 @@ class TablesFeature(NodeFeature):
     async def _run(self) -> None:
         node = self._node
         if not node.runtime.files.exists(f"{node.config.data_dir}/{TABLES_FILE}"):
-            await node.until_topic(has_table)
+            await node.until_topic(TABLE_MODE, lambda own: own.has_table)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._unwritten.run(self.cluster))
             if node.config.sprawl_table_worker and can_write_tables():
@@ -67,7 +67,7 @@ class TablesFeature(NodeFeature):
         from sprawl.tables.table_store import open_table_store
 
         self.service = NodeTables(
-            node.config,
+            node.present,
             node.runtime,
             self.cluster,
             self._registry.record_schemas,
@@ -84,7 +84,7 @@ class TablesFeature(NodeFeature):
         if (
             not self._begun.is_set()
             and node.config.sprawl_table_worker
-            and any(map(has_table, node.image().configs.get(ConfigKind.TOPIC, {}).values()))
+            and any(own.has_table for _, own in topics_that_set(node.image(), TABLE_MODE))
             and can_write_tables()
         ):
             await set_within(self._begun, _SECONDS)

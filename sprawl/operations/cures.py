@@ -14,7 +14,7 @@ from typing import Final
 from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_BYTES, WAIT_FREE_PART, WAIT_GROUPS
 from sprawl.contract.cures import Cure, CuredPartition, CureKind, CurePlan
-from sprawl.metadata.mirrors import follows_retention
+from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import alter_settings, own_settings, settings_of
 from sprawl.operations.disks import disks_of
@@ -105,7 +105,8 @@ class _CurePlanner:
             raise _no_effect(f"{WAIT_GROUPS} of {topic} names {group} already")
         if not self._commits and not any(topic in member.assigned for member in self._members.members):
             raise _no_effect(f"{group} does not read {topic}")
-        if follows_retention((await own_settings(self._cluster, "topic", [topic])).get(topic, {})):
+        own = (await own_settings(self._cluster, "topic", [topic])).get(topic, {})
+        if OwnTopicSettings.described(own).follows_retention:
             raise _no_effect(f"{topic} deletes what its link's source deletes: give it a retention.ms of its own first")
         limit = int(settings[WAIT_BYTES])
         effects = [

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import zlib
 from collections import Counter, deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
@@ -29,7 +28,7 @@ from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reading.reader import RecordReader, resting
 from sprawl.reading.wanted_key import WantedKey
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.keys import partition_of
+from sprawl_protocol.keys import usual_partitions
 from sprawl_protocol.records import Record
 
 _FIRST_OFFSETS: Final = 1000
@@ -40,17 +39,6 @@ _EMPTY_ANSWERS: Final = 60
 """Fetches in a row that may bring nothing while a leader gets the records from the cloud tier."""
 _PARTITIONS_AT_ONCE: Final = 4
 _MOST_UNREADABLE: Final = 100
-_FNV_OFFSET: Final = 0x811C9DC5
-_FNV_PRIME: Final = 0x01000193
-
-
-def usual_partitions(key: bytes, count: int) -> list[int]:
-    """Returns the partitions that the producers of Java, librdkafka and Sarama choose for a key."""
-    fnv = _FNV_OFFSET
-    for byte in key:
-        fnv = (fnv ^ byte) * _FNV_PRIME & 0xFFFFFFFF
-    signed = fnv - (fnv >> 31 << 32)
-    return list(dict.fromkeys((partition_of(key, count), zlib.crc32(key) % count, abs(signed) % count)))
 
 
 @dataclass(slots=True)

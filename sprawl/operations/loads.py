@@ -9,8 +9,7 @@ from msgspec import structs
 from sprawl.contract.loads import ClientLoad, ClientLoadRow, LoadRow, NodeLoad
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import USAGE, ClusterRefusedError
-from sprawl.reporting.fullness import FULL_BUSY
-from sprawl.reporting.node_load import OVERLOADED
+from sprawl.reporting.node_load import is_overloaded
 
 
 async def list_loads(cluster: ClusterQueries) -> list[LoadRow]:
@@ -37,11 +36,6 @@ def client_name(client: ClientLoad) -> str:
     if client.client_id is None:
         return "(all further clients)"
     return client.client_id or "(no client id)"
-
-
-def is_overloaded(load: NodeLoad) -> bool:
-    """Judges a node by its fullness. A node of version 0.3.0 or earlier tells only its busy time."""
-    return (load.busy or 0.0) >= FULL_BUSY if load.full is None else load.full >= OVERLOADED
 
 
 def latency_caveat(load: NodeLoad) -> str:

@@ -10,6 +10,7 @@ from sprawl.contract.deleted_topics import DELETED_TOPICS, KeptTopic
 from sprawl.contract.topics import NewTopic, PlannedDeletion, PlannedPurge, TopicOutline, TrimmedPartition
 from sprawl.metadata.deleted_topics import why_kind_is_not_kept
 from sprawl.metadata.image import INTERNAL_TOPICS
+from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import setting_of, settings_of
 from sprawl.operations.errors import DENIED, NOT_FOUND, ClusterRefusedError, must_all_succeed, must_succeed
@@ -96,7 +97,9 @@ async def _undo_note(cluster: ClusterQueries, name: str, kept_ms: int) -> str:
         obstacle = "internal topics are not kept"
     else:
         settings = await settings_of(cluster, "topic", name)
-        obstacle = why_kind_is_not_kept({setting.name: setting.value for setting in settings if setting.value})
+        obstacle = why_kind_is_not_kept(
+            OwnTopicSettings.described({setting.name: setting.value for setting in settings if setting.value})
+        )
     if obstacle:
         return f"the deletion of {name} is final: {obstacle}"
     return f"`sprawl-admin topic undelete {name} --yes` undoes the deletion, for up to {kept_ms / 3_600_000:.3g} h"

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from itertools import zip_longest
 from typing import Final, Protocol, TypeVar
@@ -19,6 +19,7 @@ from uuid import UUID
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.partitions.fetcher import ReplicaFetchers
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
@@ -74,7 +75,7 @@ class PartitionManager:
         damaged: Callable[[], None] = lambda: None,
         cold: Callable[[UUID, int], RemoteLog | None] = lambda *_: None,
         diskless: Callable[[], DisklessLeaders | None] = lambda: None,
-        config_from: Callable[[Mapping[str, str]], TopicConfig] = TopicConfig.of,
+        config_from: Callable[[OwnTopicSettings], TopicConfig] = lambda own: own.in_force(None),
     ) -> None:
         """`kept`: topics that are not in the image and still have their place on this disk: the metadata log.
         `fetchers` follow the leaders on other nodes. `isr_due` is called with leaders whose ISR may have to change.
@@ -304,7 +305,7 @@ class PartitionManager:
         before = self._applied
         if before is None:
             await self._set_stray_logs_aside(image)
-        settings_changed = before is not None and image.configs.get(ConfigKind.BROKER) is not before.configs.get(
+        settings_changed = before is not None and image.revision(ConfigKind.BROKER) is not before.revision(
             ConfigKind.BROKER
         )
         changed = image.topics.keys() if settings_changed else image.changed_topics(before)
@@ -473,7 +474,7 @@ class PartitionManager:
             if index in self._logs.kept(topic_id):
                 await self._logs.free_kept(topic_id, [index])  # the replica has begun anew since
             known, deleted = image.topics_by_id.get(topic_id), find_kept(image, topic_id)
-            config = None if deleted is None else self._config_from(deleted.settings())
+            config = None if deleted is None else self._config_from(deleted.settings)
             if known is not None:
                 config = self._config_of(image, known.name)
             if directory.topic in self._kept:
@@ -508,7 +509,7 @@ def _changed_partitions(
     former = None if before is None else before.topics.get(topic.name)
     if former is None or before is None or former.id != topic.id:
         return topic.partitions
-    if image.config(ConfigKind.TOPIC, topic.name) is not before.config(ConfigKind.TOPIC, topic.name):
+    if topic_settings(image, topic.name) is not topic_settings(before, topic.name):
         return topic.partitions
     both = zip_longest(topic.partitions, former.partitions)
     return [now for now, then in both if now is not None and now is not then]

@@ -19,8 +19,8 @@ from sprawl.contract.schemas import RestRequest, RestResponse
 from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.internal_topics.keyed_log import KeyedLog, KeyedRecord, KeyValue, TransactionalProducer
 from sprawl.metadata.cluster_state import schema_id_floor
-from sprawl.metadata.image import ConfigKind
 from sprawl.metadata.mirrors import LINK
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.registry.rest import RegistryApi, RestAnswer, is_quick
 from sprawl.registry.state import RegistryState
@@ -158,7 +158,7 @@ class RegistryLeader:
             answer, pairs = prepared
             if not pairs:
                 return answer
-            if link := self._quorum.image.config(ConfigKind.TOPIC, self._topic.name).get(LINK):
+            if link := topic_settings(self._quorum.image, self._topic.name).values.get(LINK):
                 why = (
                     f"The schemas follow another cluster through the link {link!r}: change them there, or promote them."
                 )

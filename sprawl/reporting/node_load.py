@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from heapq import nlargest
 from typing import Final
 
-from sprawl.contract.loads import ClientLoad
+from sprawl.contract.loads import ClientLoad, NodeLoad
+from sprawl.reporting.fullness import FULL_BUSY
 from sprawl.reporting.producer_traffic import ProducerCounts
 
 BUSY_SECONDS: Final = 15.0
@@ -85,3 +86,8 @@ class SmallBatches:
             return None
         most = max(counts.cost for counts in named)
         return cls(costliest(named, seconds)[0], sum(counts.cost >= _ALIKE_PART * most for counts in named))
+
+
+def is_overloaded(load: NodeLoad) -> bool:
+    """Judges a node by its fullness. A node of version 0.3.0 or earlier tells only its busy time."""
+    return (load.busy or 0.0) >= FULL_BUSY if load.full is None else load.full >= OVERLOADED

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl import __version__
+from sprawl.alerts.catalog import NodeConditions
 from sprawl.api.admission import ConsoleAdmission
 from sprawl.api.front import LOOPBACK, HttpFront, HttpService, refuse_misdirected_metrics
 from sprawl.api.http_logins import HttpLogins
@@ -79,6 +80,7 @@ class HttpServer:
         self._watch = Watch(
             node.metrics,
             runtime,
+            NodeConditions(),
             loop_use,
             lambda: node.certificates.seconds_left() if config.uses_tls else {},
             lambda: node.certificates.refused if config.uses_tls else {},

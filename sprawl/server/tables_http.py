@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
 from sprawl.api.problems import Problem
-from sprawl.config.tables import has_table
 from sprawl.extras import install_advice
 from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.objects.errors import StoreError
 from sprawl.registry.service import RegistryCaller
 from sprawl.reporting.http import HttpPage, HttpRequest
@@ -69,7 +69,7 @@ class TablesHttp:
 
         now_ms = services.runtime.clock.agreed_ms
         image, may_read = services.image(), partial(_may_read, services, caller)
-        topics = (each for each in image.configs.get(ConfigKind.TOPIC, {}) if may_read(each, quiet=True))
+        topics = (each for each in image.configured(ConfigKind.TOPIC) if may_read(each, quiet=True))
         catalog = RestCatalog(tables.table, topics, may_read, tables.catch_up, now_ms, tables.reader_settings)
         try:
             found = await catalog.answer(request.method, request.path.removeprefix(_PREFIX), request.query)
@@ -103,7 +103,7 @@ class TablesHttp:
 def _may_read(services: Services, caller: Requester, name: str, *, quiet: bool = False) -> bool:
     """Returns False for a topic without a table. `quiet`: the caller has not named the topic."""
     image = services.image()
-    wanted = name in image.topics and has_table(image.configs.get(ConfigKind.TOPIC, {}).get(name, {}))
+    wanted = name in image.topics and topic_settings(image, name).has_table
     return wanted and services.metadata.authorizer.authorize(caller, Operation.READ, topic(name), quiet=quiet)
 
 

@@ -19,7 +19,8 @@ from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.config.topics import TopicConfig
 from sprawl.controller.topic_changes import DEFAULT
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.own_settings import OwnGroupSettings, group_settings
 from sprawl.partitions.delayed_records import AFTER
 from sprawl.partitions.partition import Partition
 from sprawl.reading.batches import StoredBatches
@@ -71,13 +72,13 @@ class DeadLetterQueue:
         """Implements `SendLetters`."""
         origin = LetterOrigin(group_id, partition.topic, partition.index)
         position = letters.first
-        own = self._image.config(ConfigKind.GROUP, group_id)
+        own = group_settings(self._image, group_id)
         try:
             name, topic = await self._queue(group_id, own)
             while position < letters.end:
                 originals: Mapping[int, Record] = {}
                 end = letters.end
-                if own.get(_COPY, "").lower() == "true":
+                if own.get(_COPY, False):
                     try:
                         originals, end = await _read(partition, position, letters.end, self._in_thread)
                     except ApiError as problem:
@@ -116,7 +117,7 @@ class DeadLetterQueue:
     def _image(self) -> MetadataImage:
         return self._dependencies.quorum.image
 
-    async def _queue(self, group_id: str, own: Mapping[str, str]) -> tuple[str, TopicConfig]:
+    async def _queue(self, group_id: str, own: OwnGroupSettings) -> tuple[str, TopicConfig]:
         """Returns the topic of a group's letters, and its settings. Raises `ApiError`."""
         config, name = self._config(), own.get(DEAD_LETTER_QUEUE, "")
         prefix = config.errors_deadletterqueue_topic_name_prefix

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
 from typing import Final
@@ -20,6 +19,7 @@ from sprawl.config.share_groups import (
     RELEASE_BACKOFF_MODE,
 )
 from sprawl.coordinators.led_partitions import CoordinatorTopicSettings
+from sprawl.metadata.own_settings import OwnGroupSettings
 from sprawl.share.record_states import DeliverySettings, KeyOrderMode, QueueSettings, ReleasePause
 
 TOPIC: Final = "__share_group_state"
@@ -67,32 +67,32 @@ class ShareSettings:
             max_pause_ms=config.group_share_max_release_backoff_ms,
         )
 
-    def of_group(self, own: Mapping[str, str], *, has_dead_letters: bool) -> ShareSettings:
+    def of_group(self, own: OwnGroupSettings, *, has_dead_letters: bool) -> ShareSettings:
         """Returns the settings of a group that has some of its own. `has_dead_letters`: the cluster has them."""
-        delivery, read_committed = self.delivery, own.get("share.isolation.level") == "read_committed"
+        delivery, read_committed = self.delivery, own.get("share.isolation.level", "") == "read_committed"
         order, pause = KeyOrderMode(own.get(KEY_ORDER, KeyOrderMode.OFF)), self._pause(own)
         has_queue = order is not KeyOrderMode.OFF or pause is not None
         return replace(
             self,
             delivery=replace(
                 delivery,
-                lock_ms=int(own.get(LOCK_DURATION, delivery.lock_ms)),
-                delivery_limit=int(own.get(DELIVERY_LIMIT, delivery.delivery_limit)),
-                max_locks=int(own.get(MAX_LOCKS, delivery.max_locks)),
-                may_renew=own.get("share.renew.acknowledge.enable", "true").lower() == "true",
-                has_dead_letter_queue=has_dead_letters and bool(own.get(DEAD_LETTER_QUEUE)),
+                lock_ms=own.get(LOCK_DURATION, delivery.lock_ms),
+                delivery_limit=own.get(DELIVERY_LIMIT, delivery.delivery_limit),
+                max_locks=own.get(MAX_LOCKS, delivery.max_locks),
+                may_renew=own.get("share.renew.acknowledge.enable", True),
+                has_dead_letter_queue=has_dead_letters and bool(own.get(DEAD_LETTER_QUEUE, "")),
                 queue=QueueSettings(order, read_committed, pause) if has_queue else None,
             ),
             reset=OffsetReset.parse(own.get("share.auto.offset.reset", "latest")),
             read_committed=read_committed,
         )
 
-    def _pause(self, own: Mapping[str, str]) -> ReleasePause | None:
+    def _pause(self, own: OwnGroupSettings) -> ReleasePause | None:
         mode = own.get(RELEASE_BACKOFF_MODE, "off")
         if mode == "off":
             return None
-        max_ms = int(own.get(MAX_RELEASE_BACKOFF, self.max_pause_ms))
-        return ReleasePause(min(int(own.get(RELEASE_BACKOFF, 2_000)), max_ms), max_ms, grows=mode == "exponential")
+        max_ms = own.get(MAX_RELEASE_BACKOFF, self.max_pause_ms)
+        return ReleasePause(min(own.get(RELEASE_BACKOFF, 2_000), max_ms), max_ms, grows=mode == "exponential")
 
 
 @dataclass(frozen=True, slots=True)

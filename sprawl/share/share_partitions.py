@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from math import inf
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.metadata.features import DEAD_LETTERS_SINCE, SHARE_VERSION, check_share_groups, has_share_groups
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.own_settings import OwnGroupSettings, group_settings
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.router import Router
 from sprawl.runtime import Clock
@@ -49,7 +50,7 @@ class SharePartitions:
         self._image = image
         self._clock = clock
         self._led: dict[SharePartitionKey, LedSharePartition] = {}
-        self._settings: dict[str, tuple[Mapping[str, str], int, ShareSettings]] = {}
+        self._settings: dict[str, tuple[OwnGroupSettings, int, ShareSettings]] = {}
         """The own settings of groups, the level of `share.version`, and all settings that follow from both."""
         self._sessionless: dict[str, float] = {}
         """Time of the last fetch without a session, by group."""
@@ -59,8 +60,8 @@ class SharePartitions:
         check_share_groups(self._image().features)
 
     def settings(self, group_id: str) -> ShareSettings:
-        own = self._image().config(ConfigKind.GROUP, group_id)
-        if not own:
+        own = group_settings(self._image(), group_id)
+        if not own.values:
             self._settings.pop(group_id, None)
             return self._defaults
         known = self._settings.get(group_id)

@@ -14,7 +14,6 @@ from typing import TYPE_CHECKING, Final
 
 from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
-from sprawl.operations.key_search import usual_partitions
 from sprawl.reading.quota import ReadQuota
 from sprawl.reading.topic_mask import TopicMask
 from sprawl.runtime import Clock
@@ -58,6 +57,7 @@ from sprawl.tables.node_requests import NodeRequests
 from sprawl.tables.query_source import table_content
 from sprawl.tables.table_columns import NEW_TABLE, TIMESTAMP_ID
 from sprawl.tables.topic_reader import Fetched
+from sprawl_protocol.keys import usual_partitions
 
 if TYPE_CHECKING:
     from sprawl.tables.node_tables import NodeTables

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
 from sprawl.client.topic_client import Leader
-from sprawl.config.tables import has_table
+from sprawl.config.tables import TABLE_MODE
 from sprawl.coordinators.topic import CoordinatorTopic
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
-from sprawl.metadata.image import ConfigKind, MetadataImage, TopicImage
+from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.own_settings import OwnTopicSettings, topics_that_set
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import READ_COMMITTED
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -64,8 +65,5 @@ class NodeRequests(NodeLane):
         return node
 
 
-def topics_with_tables(image: MetadataImage) -> Iterator[tuple[TopicImage, Mapping[str, str]]]:
-    """Yields each with its own settings."""
-    for name, given in image.configs.get(ConfigKind.TOPIC, {}).items():
-        if has_table(given) and name in image.topics:
-            yield image.topics[name], given
+def topics_with_tables(image: MetadataImage) -> Iterator[tuple[TopicImage, OwnTopicSettings]]:
+    return ((topic, own) for topic, own in topics_that_set(image, TABLE_MODE) if own.has_table)

@@ -62,7 +62,7 @@ class _WantedTable:
 class NodeTables:
     def __init__(
         self,
-        config: BrokerConfig,
+        config: Callable[[], BrokerConfig],
         runtime: Runtime,
         cluster: NodeRequests,
         schemas: Callable[[], CompiledSchemas],
@@ -83,7 +83,7 @@ class NodeTables:
         """For topics with records that may end it."""
         self._lake: Lake | None = None
         self._writing: dict[_WantedTable, asyncio.Task[None]] = {}
-        self._deletions = TableDeletions(config.data_dir, runtime, self._delete)
+        self._deletions = TableDeletions(config().data_dir, runtime, self._delete)
         self.writers: dict[str, TableWriter] = {}
         """By topic."""
         self._begun = asyncio.Event()
@@ -97,8 +97,8 @@ class NodeTables:
 
     @property
     def url(self) -> str:
-        directory = self._runtime.files.absolute(self._config.data_dir)
-        return self._config.table_url or f"file://{directory}/tables"
+        directory = self._runtime.files.absolute(self._config().data_dir)
+        return self._config().table_url or f"file://{directory}/tables"
 
     def lags(self) -> dict[str, tuple[float, float]]:
         """Returns the seconds for which records wait, and the target, by topic."""
@@ -137,8 +137,8 @@ class NodeTables:
     def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
         """Returns the tables of all topics, and the nodes that write them."""
         return {
-            _wanted(topic, TopicConfig.accepted(given, self._config)): topic.partitions[0].leader
-            for topic, given in topics_with_tables(image)
+            _wanted(topic, own.in_force(self._config())): topic.partitions[0].leader
+            for topic, own in topics_with_tables(image)
         }
 
     async def _follow(self, wanted: frozenset[_WantedTable]) -> None:

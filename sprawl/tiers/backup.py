@@ -25,6 +25,7 @@ from uuid import UUID
 from crc32c import crc32c
 
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.objects.contract import Content
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.tiers.segments import TierSegment
@@ -147,7 +148,7 @@ class BackedTopic:
 
     @property
     def diskless(self) -> bool:
-        return self.configs.get("diskless.enable") == "true"
+        return OwnTopicSettings.parse(self.configs).is_diskless
 
     def to_json(self) -> dict[str, Any]:
         return {

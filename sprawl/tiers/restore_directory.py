@@ -16,6 +16,7 @@ from uuid import UUID
 
 from sprawl.config.identity import SECRET_FILE, Identity, establish, new_secret, open_kept_twice
 from sprawl.config.topics import Durability, TopicConfig
+from sprawl.controller.topic_rules.gate import TopicAdmission, admit_restored
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas
 from sprawl.diskless.tail_copy import write_now
 from sprawl.metadata.cluster_state import floor_record
@@ -32,8 +33,8 @@ from sprawl.metadata.image import (
     TopicIdPartition,
     TopicImage,
 )
+from sprawl.metadata.own_settings import setting_records
 from sprawl.metadata.records import (
-    ConfigRecord,
     MetadataRecord,
     ProducerIdsRecord,
     TopicRecord,
@@ -138,32 +139,49 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
     for topic in plan.topics:
         epochs = [each.leader_epoch for each in topic.partitions]
         homes = _Homes(identity, restored.others, topic.topic.replicas)
-        records += _topic(topic.topic.name, topic.topic.id, epochs, topic.topic.configs, homes)
+        records += _topic(topic.topic.name, topic.topic.id, epochs, homes)
         if len(homes.of(0)) < topic.topic.replicas and topic.topic.name != SCHEMAS_TOPIC:
             records.append(WantedReplicas(topic.topic.id, topic.topic.replicas, Shortage.RECOVERY).note())
     taken = {topic.topic.id for topic in plan.topics}
     own = _Homes(identity, restored.others, _REPLICAS)
-    records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, CONFIGS, own)
+    records += _topic(TIER_TOPIC, new_uuid(runtime.token_bytes, taken), [0] * PARTITIONS, own)
     for each in plan.backup.cluster.topics:
         if each.name == OFFSETS_TOPIC:
-            records += _topic(each.name, each.id, [0] * len(each.leader_epochs), each.configs, own)
-    for kind, resources in plan.backup.cluster.configs.items():
-        for resource, settings in resources.items():
-            for name, value in settings.items():
-                records.append(ConfigRecord(resource_type=kind, resource_name=resource, name=name, value=value))
+            records += _topic(each.name, each.id, [0] * len(each.leader_epochs), own)
+    records += restored_settings(plan).records
     next_id = plan.backup.cluster.next_producer_id + _IDS_SKIPPED
     records.append(ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=next_id))
     return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_EPOCH)
 
 
-def _topic(
-    name: str, id_: UUID, leader_epochs: Sequence[int], configs: Mapping[str, str], homes: _Homes
-) -> Iterable[MetadataRecord]:
+def restored_settings(plan: RestorePlan) -> TopicAdmission:
+    """Returns the records of all settings, and what the gate of topics reports about them."""
+    cluster = plan.backup.cluster
+    records = [
+        record
+        for kind, resources in cluster.configs.items()
+        for resource, settings in resources.items()
+        for record in setting_records(ConfigKind(kind), resource, settings)
+    ]
+    topics = [restored.topic for restored in plan.topics]
+    topics += [topic for topic in cluster.topics if topic.name == OFFSETS_TOPIC]
+    shapes = {topic.name: _shape(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics}
+    shapes[TIER_TOPIC] = _shape(TIER_TOPIC, PARTITIONS, _REPLICAS)
+    image = apply(MetadataImage(plan.backup.cluster_id, topics=shapes), records, offset=0)
+    admission = admit_restored(image, {TIER_TOPIC: CONFIGS} | {topic.name: topic.configs for topic in topics})
+    return replace(admission, records=records + admission.records)
+
+
+def _shape(name: str, partitions: int, replicas: int) -> TopicImage:
+    """Returns a topic without real nodes, because a plan has none yet."""
+    partition = PartitionImage(0, -1, 0, 0, tuple(range(replicas)), ())
+    return TopicImage(name, NO_ID, (partition,) * partitions, name in INTERNAL_TOPICS)
+
+
+def _topic(name: str, id_: UUID, leader_epochs: Sequence[int], homes: _Homes) -> Iterable[MetadataRecord]:
     """Leaves the partitions without a leader: the controller elects the node when it has started."""
     topic = TopicImage(name, id_, (), name in INTERNAL_TOPICS)
     yield TopicRecord(name=name, topic_id=id_)
-    for key, value in configs.items():
-        yield ConfigRecord(resource_type=ConfigKind.TOPIC, resource_name=name, name=key, value=value)
     for index, epoch in enumerate(leader_epochs):
         replicas = homes.of(index)
         directories = tuple(homes.directory if each == homes.me else NO_ID for each in replicas)

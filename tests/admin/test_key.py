@@ -14,9 +14,9 @@ from sprawl.admin import cli
 from sprawl.api.sql import sql_topic
 from sprawl.contract.sql import SqlColumn, SqlResult
 from sprawl.operations.errors import NOT_FOUND, PARTIAL
-from sprawl.operations.key_search import usual_partitions
 from sprawl.sql.topic_report import QueriedTopic
 from sprawl.testing import Cluster
+from sprawl_protocol.keys import usual_partitions
 from tests.admin.test_records import ask
 
 

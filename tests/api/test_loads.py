@@ -19,8 +19,8 @@ from sprawl.contract.diagnosis import (
 )
 from sprawl.contract.loads import LOAD, TRAFFIC, LoadRow, NodeLoad
 from sprawl.operations.doctor.checks import diagnose
-from sprawl.operations.loads import is_overloaded, load_row
-from sprawl.reporting.node_load import LoopUse
+from sprawl.operations.loads import load_row
+from sprawl.reporting.node_load import LoopUse, is_overloaded
 from tests.api.asked import asked
 from tests.operations.test_incidents import facts
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from sprawl.alerts.catalog import NodeConditions
 from sprawl.collectors.watch import Watch
 from sprawl.reporting.alerts import AlertState
 from sprawl.reporting.metrics import Registry
@@ -25,7 +26,7 @@ def test_a_start_without_end_is_an_alert_until_clients_are_served() -> None:
         registry = Registry()
         receiver = Receiver("http://localhost", "1", node.runtime)
         receiver.changes = []
-        watch = Watch(registry, node.runtime)
+        watch = Watch(registry, node.runtime, NodeConditions())
         watch.watch_start(lambda: "waiting for the controller: start voters", receiver)
         await asyncio.sleep(299)
         assert not receiver.changes, "a recovery may take minutes"

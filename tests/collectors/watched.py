@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from sprawl.alerts.catalog import NodeConditions
 from sprawl.collectors.process import ProcessMetrics
 from sprawl.collectors.watch import Watch
 from sprawl.config.broker import BrokerConfig
@@ -109,7 +110,7 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
     node = BrokerNode(BrokerConfig.of(config), runtime)
     ProcessMetrics(node.metrics)
     world = None
-    watch = Watch(node.metrics, runtime, lambda: LoopUse() if world is None else world.loop_use)
+    watch = Watch(node.metrics, runtime, NodeConditions(), lambda: LoopUse() if world is None else world.loop_use)
     built: list[Built] = []
 
     def when_built(services: Services, routes: dict[ApiKey, Handler], listeners: Listeners) -> None:

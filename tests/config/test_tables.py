@@ -6,28 +6,29 @@ import re
 
 import pytest
 
-from sprawl.config import tables
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.tables import check_table, column_types
+from sprawl.config.tables import column_types
 from sprawl.config.topics import TopicConfig
+from sprawl.controller.topic_rules import tables
 from sprawl_protocol.errors import ApiError
+from tests.controller.judged import judge
 
-WANTED = TopicConfig.of({"sprawl.table.mode": "auto"})
+WANTED = {"sprawl.table.mode": "auto"}
 
 
 def test_a_table_without_the_extra_is_refused_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tables, "can_write_tables", lambda: False)
     with pytest.raises(ApiError, match=r"pip install '\./sprawl\[tables\]'"):
-        check_table(WANTED, BrokerConfig.of({}), internal=False, before=None)
-    check_table(WANTED, BrokerConfig.of({}), internal=False, before=WANTED)  # other settings can still be changed
+        judge(WANTED, BrokerConfig.of({}))
+    judge(WANTED, BrokerConfig.of({}), before=WANTED)  # other settings can still be changed
 
 
 def test_several_nodes_need_a_common_place() -> None:
     several = {"sprawl.seeds": "127.0.0.1:9093"}
     with pytest.raises(ApiError, match=r"set sprawl\.table\.url"):
-        check_table(WANTED, BrokerConfig.of(several), internal=False, before=None)
+        judge(WANTED, BrokerConfig.of(several))
     tiered = BrokerConfig.of({**several, "sprawl.tier.url": "s3://lake/prod?profile=west"})
-    check_table(WANTED, tiered, internal=False, before=None)
+    judge(WANTED, tiered)
     assert tiered.table_url == "s3://lake/prod/tables?profile=west"
 
 

@@ -5,32 +5,33 @@ from __future__ import annotations
 import pytest
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.tiers import check_tier
 from sprawl.config.topics import TopicConfig
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.controller.judged import judge
 
-TIERED = TopicConfig.of({"remote.storage.enable": "true", "retention.ms": "500", "local.retention.bytes": "7"})
+TIERED = {"remote.storage.enable": "true", "retention.ms": "500", "local.retention.bytes": "7"}
 WITH_TIER = BrokerConfig.of({"remote.log.storage.system.enable": "true"})
 
 
-def told(words: str) -> TopicConfig:
-    return TopicConfig.of(dict(each.split("=") for each in ["remote.storage.enable=true", *words.split()]))
+def told(words: str) -> dict[str, str]:
+    return dict(each.split("=") for each in ["remote.storage.enable=true", *words.split()])
 
 
 def test_a_topic_may_be_tiered_where_there_is_a_tier() -> None:
-    check_tier(TIERED, WITH_TIER)
-    check_tier(TopicConfig.of({}), BrokerConfig.of({}))
+    judge(TIERED, WITH_TIER)
+    judge({}, BrokerConfig.of({}))
 
 
 @pytest.mark.parametrize(("broker", "internal"), [(BrokerConfig.of({}), False), (WITH_TIER, True)])
 def test_remote_storage_is_refused_without_tier_and_for_internal_topics(broker: BrokerConfig, internal: bool) -> None:
     with pytest.raises(ApiError) as refused:
-        check_tier(TIERED, broker, internal=internal)
+        judge(TIERED, broker, name="__consumer_offsets" if internal else "orders")
     assert refused.value.code is ErrorCode.INVALID_CONFIG
 
 
 def test_local_retention_is_total_retention_unless_it_is_set() -> None:
-    assert (TIERED.local_ms, TIERED.local_bytes) == (500, 7)
+    config = TopicConfig.of(TIERED)
+    assert (config.local_ms, config.local_bytes) == (500, 7)
 
 
 @pytest.mark.parametrize(
@@ -47,7 +48,7 @@ def test_local_retention_is_total_retention_unless_it_is_set() -> None:
     ],
 )
 def test_the_disk_may_keep_what_the_topic_has(words: str) -> None:
-    check_tier(told(words), WITH_TIER)
+    judge(told(words), WITH_TIER)
 
 
 @pytest.mark.parametrize(
@@ -64,12 +65,12 @@ def test_the_disk_may_keep_what_the_topic_has(words: str) -> None:
 def test_the_disk_cannot_keep_more_than_the_topic_or_less_than_waits_for_its_upload(words: str) -> None:
     name, value = words.split()[0].split("=")
     with pytest.raises(ApiError, match=rf"{name} \({value}.*must not be above") as refused:
-        check_tier(told(words), WITH_TIER)
+        judge(told(words), WITH_TIER)
     assert refused.value.code is ErrorCode.INVALID_CONFIG
 
 
 def test_disabling_remote_storage_requires_a_choice_for_tiered_data() -> None:
     with pytest.raises(ApiError, match=r"remote\.log\.copy\.disable=true.*remote\.log\.delete\.on\.disable=true"):
-        check_tier(TopicConfig.of({}), WITH_TIER, before=TIERED)
-    check_tier(TopicConfig.of({"remote.log.delete.on.disable": "true"}), WITH_TIER, before=TIERED)
-    check_tier(TopicConfig.of({}), WITH_TIER, before=TopicConfig.of({}))
+        judge({}, WITH_TIER, before=TIERED)
+    judge({"remote.log.delete.on.disable": "true"}, WITH_TIER, before=TIERED)
+    judge({}, WITH_TIER, before={})

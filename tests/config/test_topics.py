@@ -12,6 +12,7 @@ from sprawl.config.topics import (
     TopicConfig,
 )
 from sprawl_protocol.errors import ApiError, ErrorCode
+from tests.controller.judged import judge
 
 KAFKAS_KEYS = """
 cleanup.policy compression.gzip.level compression.lz4.level compression.type compression.zstd.level
@@ -121,7 +122,7 @@ def test_segments_of_compacted_topics_end_in_time_for_the_longest_lag() -> None:
 
 def test_settings_that_contradict_each_other_are_refused() -> None:
     with pytest.raises(ApiError, match="min.compaction.lag.ms"):
-        TopicConfig.of({"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"})
+        judge({"min.compaction.lag.ms": "10", "max.compaction.lag.ms": "5"})
 
 
 def test_the_brokers_defaults_are_the_topics_defaults() -> None:

@@ -102,7 +102,7 @@ def test_refused_delay_topics(topics: Topics, name: str, configs: dict[str, str]
 def test_a_target_comes_back_with_its_partitions_and_not_as_a_delay_topic(topics: Topics) -> None:
     orders = topics.image.topics["orders"]
     topics.create("invoices", partitions=3)
-    topics.take(delete_topic(topics.image, orders.id))
+    topics.take(delete_topic(topics.ground, orders.id))
     with pytest.raises(ApiError, match=r"orders\.later delivers to it"):
         topics.create("orders", {"sprawl.deliver.to": "invoices"})
     with pytest.raises(ApiError, match=r"orders\.later has 3, not 4"):

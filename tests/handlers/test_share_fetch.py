@@ -13,7 +13,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.handlers.share_fetch import ShareFetchHandlers
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import ConfigKind, MetadataImage, StoredSettings
 from sprawl.partitions.partition import Partition
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.reporting.client_journal import ClientJournal
@@ -80,7 +80,9 @@ class Shared:
         self.led = led
         self.states = states
         self.letters: list[DeadLetters] = []
-        self.image = MetadataImage("cluster", features={"share.version": 2}, configs={ConfigKind.GROUP: {"g": group}})
+        self.image = MetadataImage(
+            "cluster", features={"share.version": 2}, configs={ConfigKind.GROUP: {"g": StoredSettings(group)}}
+        )
         clock = FakeClock()
         self.partitions = SharePartitions(
             cast(Any, Router(led)),
@@ -105,7 +107,9 @@ class Shared:
 
     def set_group(self, **group: str) -> None:
         """Replaces the settings of the group."""
-        self.image = MetadataImage("cluster", features=self.image.features, configs={ConfigKind.GROUP: {"g": group}})
+        self.image = MetadataImage(
+            "cluster", features=self.image.features, configs={ConfigKind.GROUP: {"g": StoredSettings(group)}}
+        )
 
     async def send(self, group_id: str, partition: Partition, letters: DeadLetters) -> None:
         """Takes the place of the dead-letter queue."""

@@ -79,7 +79,7 @@ def test_topics_of_users_stay_as_they_were_made(name: str) -> None:
 
 
 def needed(found: TopicImage, present: str | None = None, default: int = 1) -> str | None:
-    return min_in_sync(found, {} if present is None else {MIN_IN_SYNC: present}, default)
+    return min_in_sync(found, present, default)
 
 
 def test_two_of_three_replicas_must_be_in_sync_once_all_are() -> None:

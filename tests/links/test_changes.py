@@ -11,15 +11,15 @@ import pytest
 from sprawl.config.broker import BrokerConfig
 from sprawl.controller import config_changes
 from sprawl.controller.config_changes import ConfigChange, ConfigOperation, ConfigTarget
-from sprawl.controller.topic_changes import Ground, WantedTopic, create_topic
+from sprawl.controller.topic_changes import Ground, NewPartitions, WantedTopic, create_partitions, create_topic
 from sprawl.links import changes, facts
 from sprawl.links.changes import SourceTopic
 from sprawl.links.producer_ids import first_producer_id, has_older_ids
-from sprawl.links.settings import LinkSettings
 from sprawl.metadata.delta import apply
-from sprawl.metadata.features import LINKS, UNIQUE_PRODUCERS_SINCE
+from sprawl.metadata.features import LINKS, REGISTERED, UNIQUE_PRODUCERS_SINCE
 from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState, check_may_grow
+from sprawl.metadata.link_settings import LinkSettings, is_expected
+from sprawl.metadata.mirrors import EPOCHS, LINK, PROMOTED, STOPPED, LinkedTopic, MirrorState
 from sprawl.metadata.records import ConfigRecord, FeatureLevelRecord, MetadataRecord, ProducerIdsRecord
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -28,7 +28,7 @@ from tests.controller.world import Spread
 
 SETTINGS = {"bootstrap.servers": "kafka-1:9092"}
 ORDERS = SourceTopic("orders", UUID(int=7), (0, 4), {"cleanup.policy": "compact", "retention.ms": "5"})
-BROKER = BrokerImage(1, (), None, 1, fenced=False, incarnation=UUID(int=1), features={LINKS: (0, 2)})
+BROKER = BrokerImage(1, (), None, 1, fenced=False, incarnation=UUID(int=1), features=REGISTERED)
 
 
 class Cluster:
@@ -38,8 +38,11 @@ class Cluster:
         self.image = MetadataImage("here", offset=0, brokers={1: BROKER})
         self.change(lambda ground: changes.create_link(ground.image, "old", SETTINGS))
 
+    def ground(self) -> Ground:
+        return Ground(self.image, BrokerConfig(), Spread())
+
     def change(self, decide: Callable[[Ground], list[MetadataRecord]]) -> None:
-        records = decide(Ground(self.image, BrokerConfig(), Spread()))
+        records = decide(self.ground())
         self.image = apply(self.image, records, offset=self.image.offset + len(records))
 
     def follow(self, topic: SourceTopic, link: str = "old") -> None:
@@ -94,9 +97,9 @@ def test_only_the_first_promotion_notes_the_earlier_topics(cluster: Cluster) -> 
     cluster.follow(ORDERS)
     cluster.follow(replace(ORDERS, name="bills", id=UUID(int=8)))
     cluster.change(lambda ground: create_topic(ground, WantedTopic("before", 1, 1), UUID(int=9)))
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}).records)
     cluster.change(lambda ground: create_topic(ground, WantedTopic("after", 1, 1), UUID(int=10)))
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "bills", [7, 8], {}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "bills", [7, 8], {}).records)
     assert facts.earlier_topics(cluster.image, "old") == {UUID(int=9)}
     cluster.change(lambda ground: facts.forget_facts(ground.image, "old"))
     assert not facts.earlier_topics(cluster.image, "old")
@@ -181,9 +184,9 @@ def test_a_stopped_mirror_is_not_promoted_and_a_promoted_topic_is_not_stopped(cl
     cluster.follow(ORDERS)
     cluster.change(lambda ground: changes.stop_mirror(ground.image, "orders", MirrorState.SOURCE_GONE))
     with pytest.raises(ApiError, match="changed meanwhile"):
-        changes.promote_topic(cluster.image, "orders", [7, 8], {})
+        changes.promote_topic(cluster.ground(), "orders", [7, 8], {})
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}).records)
     assert changes.stop_mirror(cluster.image, "orders", MirrorState.DIVERGED) == []
 
 
@@ -240,7 +243,7 @@ def test_a_link_needs_all_brokers_to_know_links() -> None:
 def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     before = cluster.epochs()
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {"retention.ms": "5"}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
     assert cluster.settings() == {"cleanup.policy": "compact", "retention.ms": "5", PROMOTED: "old:7,8"}
     assert all(now > then for now, then in zip(cluster.epochs(), before, strict=True))
     assert changes.mirrors_of(cluster.image, "old") == {}
@@ -255,9 +258,9 @@ def test_a_promoted_topic_is_an_ordinary_one_in_a_new_epoch(cluster: Cluster) ->
 
 def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {"retention.ms": "5"}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
     before = cluster.epochs()
-    cluster.change(lambda ground: changes.return_topic(ground.image, "orders", "old", [0, 50]))
+    cluster.change(lambda ground: changes.return_topic(ground, "orders", "old", [0, 50]))
     assert cluster.epochs() == [before[0] + 1, 50]
     assert PROMOTED not in cluster.settings()
     assert cluster.settings()[LINK] == "old"
@@ -265,20 +268,20 @@ def test_a_returned_topic_follows_again_in_new_epochs(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     assert STOPPED not in cluster.settings()
     with pytest.raises(ApiError, match="changed meanwhile"):
-        changes.return_topic(cluster.image, "orders", "old", [0, 50])
+        changes.return_topic(cluster.ground(), "orders", "old", [0, 50])
 
 
 def test_a_topic_that_changed_meanwhile_is_not_promoted(cluster: Cluster) -> None:
     for ends in ([7, 8], [7]):
         with pytest.raises(ApiError, match="changed meanwhile"):
-            changes.promote_topic(cluster.image, "orders", ends, {})
+            changes.promote_topic(cluster.ground(), "orders", ends, {})
         cluster.follow(ORDERS)
 
 
 def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.follow(replace(ORDERS, id=UUID(int=8)))
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {}, lost=True))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {}, lost=True).records)
     assert cluster.settings() == {"cleanup.policy": "compact", PROMOTED: "old:7,8:lost"}
     assert LinkedTopic.of(cluster.settings()) == LinkedTopic(MirrorState.FAILED_OVER, "old", ends=(7, 8))
 
@@ -286,7 +289,7 @@ def test_a_topic_that_has_failed_over_is_marked_so(cluster: Cluster) -> None:
 def test_a_promoted_topic_keeps_a_retention_of_its_own(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
     cluster.alter("retention.ms", "9")
-    cluster.change(lambda ground: changes.promote_topic(ground.image, "orders", [7, 8], {"retention.ms": "5"}))
+    cluster.change(lambda ground: changes.promote_topic(ground, "orders", [7, 8], {"retention.ms": "5"}).records)
     assert cluster.settings()["retention.ms"] == "9"
 
 
@@ -322,9 +325,9 @@ def test_a_link_with_wrong_settings_is_refused(settings: dict[str, str]) -> None
 
 
 def test_no_question_of_a_client_creates_a_topic_that_a_link_follows(cluster: Cluster) -> None:
-    links = cluster.image.configs[ConfigKind.LINK]
-    assert changes.is_expected(links, "payments")
-    assert not changes.is_expected({"old": {**SETTINGS, "topics.include": "orders.*"}}, "payments")
+    assert is_expected(cluster.image, "payments")
+    cluster.change(lambda ground: changes.alter_link(ground.image, "old", {"topics.include": "orders.*"}))
+    assert not is_expected(cluster.image, "payments")
 
 
 def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
@@ -334,9 +337,8 @@ def test_the_progress_of_tables_is_no_group_to_exchange() -> None:
 
 def test_users_add_partitions_at_the_source_only(cluster: Cluster) -> None:
     cluster.follow(ORDERS)
-    check_may_grow("payments", cluster.settings("payments"))
     with pytest.raises(ApiError, match="add the partitions there"):
-        check_may_grow("orders", cluster.settings())
+        create_partitions(cluster.ground(), NewPartitions("orders", 3))
 
 
 def test_a_restored_cluster_keeps_its_unique_producer_ids() -> None:

@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from sprawl.config.named_files import read_file
 from sprawl.links.client_file import link_settings_of
-from sprawl.links.login import AwsIdentity, TokenGrant, login_in
-from sprawl.links.settings import LinkSettings
+from sprawl.links.login import AwsIdentity, TokenGrant, check_security, login_in
+from sprawl.metadata.link_settings import LinkSettings
 from tests.security.test_key_stores import CA, MINE
 
 
@@ -27,7 +27,7 @@ def test_a_link_takes_the_file_of_a_client_with_librdkafka() -> None:
 
 def taken(text: str) -> LinkSettings:
     settings = LinkSettings.of(link_settings_of(f"bootstrap.servers=127.0.0.1:1\n{text}\n".encode(), read_file))
-    settings.check_security()
+    check_security(settings)
     return settings
 
 

@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from sprawl.links.follower import FollowerServices, LinkFollower
-from sprawl.links.settings import LinkSettings
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.runtime.real import RealRuntime
 from sprawl_protocol.messages import (
     FetchableTopicResponse,

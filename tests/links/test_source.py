@@ -16,8 +16,8 @@ import pytest
 
 from sprawl.links import facts
 from sprawl.links.aws_login import AwsSigner
-from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.runtime.real import RealRuntime
 from sprawl.wire.client import ClientError
 from sprawl.wire.sasl import SaslError

@@ -11,10 +11,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.survey import survey
 from sprawl.links.watcher import LinkWatcher
+from sprawl.metadata.link_settings import LinkSettings
 from sprawl.metadata.mirrors import LINK
 from sprawl.runtime.real import RealRuntime
 from sprawl.wire.client import UnsupportedError

@@ -7,11 +7,7 @@ from dataclasses import replace
 import pytest
 from pyarrow import parquet
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.tables import check_table
-from sprawl.config.topics import TopicConfig
-from sprawl.metadata.features import REGISTERED, SUPPORTED, check_topic_settings
-from sprawl.metadata.image import BrokerImage, MetadataImage
+from sprawl.metadata.features import SUPPORTED
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables import tombstones
@@ -24,6 +20,7 @@ from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
 from sprawl.tables.topic_table import Lake
 from sprawl_protocol.errors import ApiError
+from tests.controller.judged import judge
 from tests.tables.readers import by_duckdb, by_pyiceberg
 from tests.tables.writing import ConverterHere
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -176,8 +173,8 @@ async def test_other_engines_read_a_table_after_an_erasure(tmp_path):
 
 def test_setting_is_refused_where_it_would_erase_nothing():
     with pytest.raises(ApiError, match=r"needs cleanup\.policy=compact"):
-        check_table(TopicConfig.of({SETTING: "60000"}, BrokerConfig()), BrokerConfig(), internal=False, before=None)
-    new = BrokerImage(1, (), None, 0, fenced=False, incarnation=None, features=REGISTERED)
-    check_topic_settings(MetadataImage("c", brokers={1: new}), [SETTING])
+        judge({SETTING: "60000"})
+    compacted = {SETTING: "60000", "cleanup.policy": "compact"}
+    judge(compacted)
     with pytest.raises(ApiError, match="Broker 2 runs an older version, which would ignore"):
-        check_topic_settings(MetadataImage("c", brokers={1: new, 2: replace(new, id=2, features=SUPPORTED)}), [SETTING])
+        judge(compacted, features=SUPPORTED)

@@ -13,9 +13,10 @@ import pytest
 
 from sprawl.contract.schemas import RestRequest
 from sprawl.controller.topic_changes import WantedTopic
-from sprawl.metadata.cluster_state import CLUSTER_STATE, PROTECTION, STATE_TOPICS
+from sprawl.metadata.cluster_state import CLUSTER_STATE, STATE_TOPICS
 from sprawl.metadata.features import SHARE_VERSION, FeatureChange
 from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind
+from sprawl.metadata.own_settings import PROTECTION
 from sprawl.metadata.records import ConfigRecord
 from sprawl.metadata.security_image import acl_record, quota_record, scram_record, token_record
 from sprawl.operations.errors import ClusterRefusedError

@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -17,7 +16,7 @@ import pytest
 
 from sprawl.api.declarations import Caller
 from sprawl.contract.schemas import RestRequest
-from sprawl.controller.topic_policy import check_validation
+from sprawl.metadata.features import SUPPORTED
 from sprawl.registry.service import OwnRegistry
 from sprawl.security.access import ANONYMOUS
 from sprawl.testing import Cluster
@@ -28,6 +27,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import PartitionProduceData, ProduceRequest, TopicProduceData
 from sprawl_protocol.records import Record, build_batch
 from tests.api.asked import Asked, asked
+from tests.controller.judged import judge
 from tests.schemas.loopback_registry import loopback_registry
 
 IDS = {"confluent.value.schema.validation": "true"}
@@ -305,12 +305,11 @@ async def test_a_delay_topic_refuses_what_its_target_would(tmp_path: Path) -> No
 
 
 def test_validation_is_refused_where_it_would_not_hold() -> None:
-    older: Any = SimpleNamespace(id=3, features={})
-    with pytest.raises(ApiError, match="broker 3 runs an older version"):
-        check_validation([older], "orders", {}, IDS)
-    check_validation([older], "orders", IDS, {**IDS, "retention.ms": "1"})
+    with pytest.raises(ApiError, match="Broker 2 runs an older version, which would take any record"):
+        judge(IDS, features=SUPPORTED)
+    judge({**IDS, "retention.ms": "1"}, before=IDS, features=SUPPORTED)
     with pytest.raises(ApiError, match="have no schemas"):
-        check_validation([], "__consumer_offsets", {}, IDS)
+        judge(IDS, name="__consumer_offsets")
 
 
 async def test_new_topics_keep_to_the_limits(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from sprawl.config.groups import GROUP_DEFINITIONS
 from sprawl.config.ignored_settings import inert_definitions
 from sprawl.config.telemetry import CLIENT_METRICS_DEFINITIONS
 from sprawl.config.topics import TOPIC_DEFINITIONS
-from sprawl.links.settings import LINK_DEFINITIONS
+from sprawl.metadata.link_settings import LINK_DEFINITIONS
 
 _FOREVER: Final = str(2**63 - 1)
 

@@ -31,6 +31,7 @@ from sprawl.diskless.objects import key_of, seal_of
 from sprawl.diskless.writer import JournalWriter
 from sprawl.groups.records import TOPIC as GROUPS_TOPIC
 from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.voters import KEY as QUORUM_KEY
 from sprawl.metadata.voters import NOBODY, QuorumState, ReplicaKey, state_in
 from sprawl.partitions.partition import Partition
@@ -388,7 +389,7 @@ class Invariants:
                     return f"{name}: of the replicas {each.replicas} only {each.isr} are in sync"
                 here = self.partitions((topic.id, each.index))
                 most = max((partition.high_watermark for partition in here.values()), default=0)
-                for node in (each.leader,) if image.is_diskless(topic.name) else each.replicas:
+                for node in (each.leader,) if topic_settings(image, topic.name).is_diskless else each.replicas:
                     if node not in here or here[node].log.durable_offset < most:
                         return f"{name} lacks data on node {node}"
                 if not here[each.leader].leading:

@@ -24,6 +24,7 @@ from typing import Final
 from sprawl.controller.slow_disks import stepped_aside
 from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.metadata.image import MetadataImage, PartitionImage
+from sprawl.metadata.own_settings import topic_settings
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants
@@ -175,7 +176,7 @@ class LimpingDisks:
         if image.controller_id == node:
             raise InvariantError(f"{late}, and is the controller")
         for name in _CHECKED_TOPICS:
-            for partition in () if image.is_diskless(name) else image.topics[name].partitions:
+            for partition in () if topic_settings(image, name).is_diskless else image.topics[name].partitions:
                 if partition.leader == node and len(partition.isr) > 1:
                     raise InvariantError(f"{late}, and leads {name}-{partition.index}")
                 if node in partition.isr and len(partition.isr) > _MIN_ISR and node not in partition.adding_replicas:
@@ -201,7 +202,11 @@ class LimpingDisks:
             for partition in pairs.partitions:
                 self._check_min_isr(image, before.partition(pairs.id, partition.index), partition)
         orders = image.topics.get(TOPIC)
-        if before is not None and orders is not None and not (self._has_other_faults or image.is_diskless(TOPIC)):
+        if (
+            before is not None
+            and orders is not None
+            and not (self._has_other_faults or topic_settings(image, TOPIC).is_diskless)
+        ):
             for partition in orders.partitions:
                 self._check_joins(before.partition(orders.id, partition.index), partition)
 

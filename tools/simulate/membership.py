@@ -8,6 +8,7 @@ import random
 from collections.abc import Callable
 from typing import Final
 
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.messages import (
     AlterPartitionReassignmentsRequest,
@@ -155,7 +156,9 @@ class _Operator:
 
     def _is_diskless(self, topic: str) -> bool:
         nodes = [member.node for member in self._members if member.up]
-        return any(node and node.services and node.services.quorum.image.is_diskless(topic) for node in nodes)
+        return any(
+            node and node.services and topic_settings(node.services.quorum.image, topic).is_diskless for node in nodes
+        )
 
     async def elect(self) -> bool:
         await self._topics()

@@ -169,6 +169,8 @@ def cluster_restore(
         if yes
         else "nothing was changed; --yes does it"
     )
+    for note in report.setting_notes:
+        typer.echo(note, err=True)
     if report.grown_topics:
         typer.echo(
             f"{', '.join(report.grown_topics)}: got partitions after the backup was written. Compare their number "

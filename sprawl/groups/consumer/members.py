@@ -9,6 +9,7 @@ from enum import IntEnum
 from sprawl.config.consumer_groups import ASSIGNMENT_INTERVAL, ASSIGNOR_OFFLOAD, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
 from sprawl.groups.requests import Strategy
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.own_settings import OwnGroupSettings
 
 Partitions = frozenset[TopicIdPartition]
 PartitionEpochs = Mapping[TopicIdPartition, int]
@@ -88,14 +89,14 @@ class ConsumerGroupSettings:
     """Large target assignments are made in a thread, so that they do not hold the event loop."""
     regex_refresh_interval_ms: int
 
-    def of_group(self, own: Mapping[str, str]) -> ConsumerGroupSettings:
+    def of_group(self, own: OwnGroupSettings) -> ConsumerGroupSettings:
         """Returns the settings of a group that has some of its own."""
         return replace(
             self,
-            session_timeout_ms=int(own.get(SESSION_TIMEOUT, self.session_timeout_ms)),
-            heartbeat_interval_ms=int(own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms)),
-            assignment_interval_ms=int(own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms)),
-            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, str(self.assigns_in_threads)).lower() == "true",
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
         )
 
 

@@ -8,6 +8,7 @@ from uuid import UUID
 
 from sprawl.config.share_groups import ASSIGNMENT_INTERVAL, HEARTBEAT_INTERVAL, SESSION_TIMEOUT
 from sprawl.groups.consumer.members import JOINING, Partitions
+from sprawl.metadata.own_settings import OwnGroupSettings
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,13 +48,13 @@ class ShareGroupSettings:
     """An assignment is made at most once in this time, so that members that start together cost few of them."""
     initialize_retry_ms: int
 
-    def of_group(self, own: Mapping[str, str]) -> ShareGroupSettings:
+    def of_group(self, own: OwnGroupSettings) -> ShareGroupSettings:
         """Returns the settings of a group that has some of its own."""
         return replace(
             self,
-            session_timeout_ms=int(own.get(SESSION_TIMEOUT, self.session_timeout_ms)),
-            heartbeat_interval_ms=int(own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms)),
-            assignment_interval_ms=int(own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms)),
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
         )
 
 

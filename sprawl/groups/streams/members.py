@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter
 
-from sprawl.config.definitions import split_list
 from sprawl.config.streams_groups import (
     ASSIGNMENT_INTERVAL,
     ASSIGNOR_OFFLOAD,
@@ -20,6 +19,7 @@ from sprawl.config.streams_groups import (
 )
 from sprawl.groups.streams.topic_plan import StatusDetail
 from sprawl.groups.streams.topology import AssignedTasks, InternalTopic, StreamsTopology, TaskId
+from sprawl.metadata.own_settings import OwnGroupSettings
 
 Endpoint = tuple[str, int]
 """Host and port where an application answers interactive queries."""
@@ -62,19 +62,19 @@ class StreamsGroupSettings:
     task_offset_interval_ms: int
     acceptable_recovery_lag: int
 
-    def of_group(self, own: Mapping[str, str]) -> StreamsGroupSettings:
+    def of_group(self, own: OwnGroupSettings) -> StreamsGroupSettings:
         """Returns the settings of a group that has some of its own."""
         return replace(
             self,
-            session_timeout_ms=int(own.get(SESSION_TIMEOUT, self.session_timeout_ms)),
-            heartbeat_interval_ms=int(own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms)),
-            assignment_interval_ms=int(own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms)),
-            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, str(self.assigns_in_threads)).lower() == "true",
-            initial_delay_ms=int(own.get(INITIAL_DELAY, self.initial_delay_ms)),
-            standby_replicas=int(own.get(STANDBY_REPLICAS, self.standby_replicas)),
-            rack_tags=split_list(own[RACK_TAGS]) if RACK_TAGS in own else self.rack_tags,
-            task_offset_interval_ms=int(own.get(TASK_OFFSET_INTERVAL, self.task_offset_interval_ms)),
-            acceptable_recovery_lag=int(own.get(RECOVERY_LAG, self.acceptable_recovery_lag)),
+            session_timeout_ms=own.get(SESSION_TIMEOUT, self.session_timeout_ms),
+            heartbeat_interval_ms=own.get(HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            assignment_interval_ms=own.get(ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+            assigns_in_threads=own.get(ASSIGNOR_OFFLOAD, self.assigns_in_threads),
+            initial_delay_ms=own.get(INITIAL_DELAY, self.initial_delay_ms),
+            standby_replicas=own.get(STANDBY_REPLICAS, self.standby_replicas),
+            rack_tags=own.get(RACK_TAGS, self.rack_tags),
+            task_offset_interval_ms=own.get(TASK_OFFSET_INTERVAL, self.task_offset_interval_ms),
+            acceptable_recovery_lag=own.get(RECOVERY_LAG, self.acceptable_recovery_lag),
         )
 
     @property

@@ -21,18 +21,20 @@ _KEEP_ALL: Final = {"retention.ms": "-1", "retention.bytes": "-1"}
 """Retention after a failover, because the lost source cannot tell its own."""
 
 
-async def plan_failover(image: MetadataImage, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
-    """Returns each topic with its open transactions. Raises `ApiError`."""
+async def plan_failover(ground: Ground, topics: Sequence[str], nodes: BrokerRequests) -> dict[str, str]:
+    """Returns each topic with its open transactions and its adjusted settings. Raises `ApiError`."""
+    image = ground.image
     ends = await ends_of(image, topics, nodes)
     stable = await ends_of(image, topics, nodes, committed=True)
-    return {
-        topic: ", ".join(
+    plan = {}
+    for topic in topics:
+        aborted = [
             f"partition {index}: the open transaction from offset {stable[topic][index]} on will be aborted"
             for index, end in enumerate(ends[topic])
             if stable[topic][index] < end
-        )
-        for topic in topics
-    }
+        ]
+        plan[topic] = ", ".join(aborted + promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).report)
+    return plan
 
 
 async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Controller, nodes: BrokerRequests) -> None:
@@ -43,7 +45,7 @@ async def fail_over(image: MetadataImage, topics: Sequence[str], controller: Con
         return [
             record
             for topic in topics
-            for record in promote_topic(ground.image, topic, ends[topic], _KEEP_ALL, lost=True)
+            for record in promote_topic(ground, topic, ends[topic], _KEEP_ALL, lost=True).records
         ]
 
     await controller.commit(decide)

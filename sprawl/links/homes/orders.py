@@ -14,7 +14,7 @@ from sprawl.contract.calls import NoQuery
 from sprawl.contract.link_calls import LOW_PRODUCERS, HomeOrder, LowProducer
 from sprawl.contract.links import TopicOutcome
 from sprawl.controller.controller import Controller
-from sprawl.links.changes import link_settings, linked_topic, mirrors_of, promoted_topics
+from sprawl.links.changes import linked_topic, mirrors_of, promoted_topics
 from sprawl.links.homes.failover import fail_over, plan_failover
 from sprawl.links.homes.open_transactions import abort_open
 from sprawl.links.homes.promotion import Promotion
@@ -22,6 +22,7 @@ from sprawl.links.homes.returning import TopicReturn
 from sprawl.links.homes.topic_leaders import AskLeader, TopicLeaders
 from sprawl.links.producer_ids import has_older_ids, why_ids_meet
 from sprawl.links.source import SourceCluster
+from sprawl.metadata.link_settings import link_settings
 from sprawl.metadata.mirrors import MirrorState
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock
@@ -62,7 +63,7 @@ class HomeOrders:
         image = self._quorum.proposed
         topics, done = self._chosen(order, mirrors_of(image, order.link_name), promoted_topics(image, order.link_name))
         if order.plan:
-            return _rows(dict.fromkeys(topics, ""), await plan_failover(image, topics, self._nodes))
+            return _rows(dict.fromkeys(topics, ""), await plan_failover(self._controller.ground(), topics, self._nodes))
         await fail_over(image, topics, self._controller, self._nodes)
         return _rows(dict.fromkeys(topics, "") | await self._abort_open([*topics, *done]))
 

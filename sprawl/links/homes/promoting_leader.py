@@ -19,10 +19,10 @@ from sprawl.client.topic_client import LATEST, Leader, error_code, offsets_of
 from sprawl.contract.link_calls import NotReady, PreparePartitions, ReadyToPromote
 from sprawl.links.fetcher import MirrorPartition
 from sprawl.links.follower import LinkFollower, RaiseEpochs
-from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.links.writes.forwarder import WriteForwarder
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.link_settings import FORWARD
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import FetchWait
 from sprawl.runtime import Clock

@@ -13,11 +13,11 @@ from typing import Final
 
 from sprawl.client.topic_client import LATEST, Leader, check, offsets_of
 from sprawl.contract.link_calls import HomeOrder, NotReady, ReadyToPromote
-from sprawl.links.changes import link_settings, linked_topic, promote_topic
+from sprawl.links.changes import linked_topic, promote_topic
 from sprawl.links.homes.topic_leaders import TopicLeaders
-from sprawl.links.settings import FORWARD
 from sprawl.links.source import SourceCluster
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import link_settings
 from sprawl.metadata.mirrors import RETENTION
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -73,7 +73,7 @@ class Promotion:
         return await self._explain(checked) if isinstance(checked, NotReady) else ""
 
     def _forwards(self, image: MetadataImage) -> bool:
-        return link_settings(image, self._order.link_name).get("writes") == FORWARD
+        return link_settings(image, self._order.link_name).forwards
 
     async def promote(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
         """Returns each topic with the reason why it was not promoted, or with the step that is left.
@@ -89,7 +89,7 @@ class Promotion:
             return f"not promoted: {await self._explain(prepared)}"
         ends = [partition.end for partition in prepared.partitions]
         refusal = await self._leaders.commit(
-            image, prepared, lambda ground: promote_topic(ground.image, topic, ends, retention)
+            image, prepared, lambda ground: promote_topic(ground, topic, ends, retention).records
         )
         if refusal:
             return f"not promoted: {refusal}"

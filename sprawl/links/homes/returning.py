@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from functools import partial
 
 from sprawl.contract.link_calls import NotReady, ReadyToReturn, WayBackOpen
-from sprawl.links.changes import link_settings, linked_topic, return_topic
+from sprawl.links.changes import linked_topic, return_topic
 from sprawl.links.homes.topic_leaders import TopicLeaders
-from sprawl.links.settings import FORWARD
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import link_settings
 from sprawl.metadata.mirrors import MirrorState
 
 
@@ -25,7 +25,7 @@ class TopicReturn:
 
     async def problems(self, image: MetadataImage, topics: Sequence[str]) -> dict[str, str]:
         """Returns each topic with the reason why it cannot return now. Raises `ApiError`."""
-        if link_settings(image, self._link).get("writes") != FORWARD:
+        if not link_settings(image, self._link).forwards:
             return dict.fromkeys(topics, "the former source gets new records only with --set writes=forward")
         return dict(zip(topics, await asyncio.gather(*(self._problem(image, topic) for topic in topics)), strict=True))
 
@@ -46,6 +46,6 @@ class TopicReturn:
             return f"not returned: {prepared.problem}"
         epochs = [partition.source_epoch for partition in prepared.partitions]
         refusal = await self._leaders.commit(
-            image, prepared, lambda ground: return_topic(ground.image, topic, self._link, epochs)
+            image, prepared, lambda ground: return_topic(ground, topic, self._link, epochs)
         )
         return f"not returned: {refusal}" if refusal else ""

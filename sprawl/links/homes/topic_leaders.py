@@ -18,8 +18,9 @@ from sprawl.contract.calls import A, NodeCall, Q
 from sprawl.contract.link_calls import PREPARE, HomeOrder, NotReady, PreparePartitions, Ready, parse_readiness
 from sprawl.controller.controller import Controller
 from sprawl.controller.topic_changes import Ground
-from sprawl.links.changes import link_settings, raise_epochs
+from sprawl.links.changes import raise_epochs
 from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.link_settings import link_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl.wire.client import ClientError

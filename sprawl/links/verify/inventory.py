@@ -13,6 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from sprawl.client.topic_client import EARLIEST, LATEST, BrokerRequests, Leader, Place, check, error_code, offsets_of
+from sprawl.config.definitions import text_of
 from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.contract.diagnosis import some_names
 from sprawl.contract.link_findings import (
@@ -27,9 +28,8 @@ from sprawl.contract.link_findings import (
 )
 from sprawl.controller.topic_changes import Ground
 from sprawl.links.acl_follower import ALL_ACLS, read_acls
-from sprawl.links.changes import is_followed, linked_topic
+from sprawl.links.changes import linked_topic
 from sprawl.links.group_settings import read_group_settings
-from sprawl.links.settings import FORWARD
 from sprawl.links.source import OPTIONAL, SourceCluster, settings_requests
 from sprawl.links.source_groups import list_groups
 from sprawl.links.survey import all_topics, local_sizes
@@ -38,7 +38,9 @@ from sprawl.links.verify.settings import BROKER_SETTINGS, TRANSACTION_TIMEOUT, b
 from sprawl.links.verify.topics import PartitionBounds, TopicComparison, hidden_topic, promoted_at
 from sprawl.links.watcher import check_source
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
+from sprawl.metadata.link_settings import FORWARD, is_followed
 from sprawl.metadata.mirrors import MirrorState
+from sprawl.metadata.own_settings import group_settings, topic_settings
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
@@ -225,7 +227,9 @@ class SourceInventory:
         starts = await self._offsets(self._nodes, self._here, EARLIEST)
         if self._source.settings.start_ms is not None:  # a diskless mirror begins at 0 then, with an empty batch
             late = {
-                place: self._here[place] for place in starts if not starts[place] and self._image.is_diskless(place[0])
+                place: self._here[place]
+                for place in starts
+                if not starts[place] and topic_settings(self._image, place[0]).is_diskless
             }
             ends = await self._offsets(self._nodes, late, LATEST)
             firsts = await self._offsets(self._nodes, late, _ANY_TIME)
@@ -326,11 +330,11 @@ class SourceInventory:
                 )
                 findings.append(finding.acceptable(needed.name))
             else:
-                own = self._image.config(ConfigKind.GROUP, group)
+                own = group_settings(self._image, group)
                 findings += [
-                    _group_setting(subject, name, value, own.get(name))
+                    _group_setting(subject, name, value, text_of(own.values.get(name)))
                     for name, value in needed.items()
-                    if own.get(name) != value
+                    if text_of(own.values.get(name)) != value
                 ]
         return findings
 

@@ -8,12 +8,12 @@ from fnmatch import fnmatchcase
 from sprawl.contract.link_calls import CompareOrder, GapReport, LinkQuery, MirrorGap, VerifyOrder
 from sprawl.contract.link_findings import LinkVerification
 from sprawl.controller.controller import Controller
-from sprawl.links.changes import link_settings
 from sprawl.links.facts import forget_gaps, remember_gap
 from sprawl.links.verify.results import accept
 from sprawl.links.verify.verifier import LinkVerifier
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import LinkedTopic
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.link_settings import link_settings
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.security.access import Requester
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -67,7 +67,7 @@ def _matches(subject: str, patterns: Sequence[str]) -> bool:
 
 
 def _link_of(image: MetadataImage, topic: str) -> str:
-    return LinkedTopic.of(image.config(ConfigKind.TOPIC, topic)).link
+    return topic_settings(image, topic).linked.link
 
 
 def _remember(image: MetadataImage, gap: MirrorGap) -> list[MetadataRecord]:

@@ -29,7 +29,8 @@ from sprawl.links.verify.ranges import RangeComparison
 from sprawl.links.verify.records import RecordReading, difference_finding
 from sprawl.links.verify.results import RecordDifference
 from sprawl.links.verify.topics import PartitionBounds
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import MetadataRecord
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
@@ -168,9 +169,7 @@ class RecordProof:
 
     def _comparison(self, offsets: RecordRange) -> RangeComparison:
         ground = self._controller.ground()
-        own = ground.image.config(ConfigKind.TOPIC, offsets.topic)
-        policy = own.get("cleanup.policy")
-        compacted = "compact" in (ground.broker.log_cleanup_policy if policy is None else policy)
+        compacted = topic_settings(ground.image, offsets.topic).in_force(ground.broker).compacts
         return RangeComparison(offsets, compacted=compacted)
 
     async def _read(

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
+from dataclasses import replace
 from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 
@@ -20,9 +21,9 @@ from sprawl.contract.link_findings import FindingKind, LinkFinding, MoveStep
 from sprawl.controller.config_descriptions import ConfigSource
 from sprawl.controller.topic_changes import Ground
 from sprawl.links.topic_settings import SourceSettings, is_allowed, is_in_force
-from sprawl.metadata.cluster_state import PROTECTION, is_protected
-from sprawl.metadata.image import ConfigKind
-from sprawl.metadata.mirrors import FOLLOWED, LINK, LINKS_OWN, RETENTION, follows_retention, mirror_config
+from sprawl.metadata.cluster_state import is_protected
+from sprawl.metadata.mirrors import FOLLOWED, LINKS_OWN, RETENTION
+from sprawl.metadata.own_settings import PROTECTION, OwnTopicSettings, topic_settings
 from sprawl_protocol.messages import MetadataResponseTopic
 
 _OF_ONE_CLUSTER: Final = LINKS_OWN | {
@@ -86,23 +87,23 @@ class SettingComparison:
     def note_topic(self, topic: MetadataResponseTopic, described: SourceSettings) -> None:
         image = self._ground.image
         name = topic.name or ""
-        own = image.config(ConfigKind.TOPIC, name)
-        if is_protected(name, own):
-            own = {**own, PROTECTION: "true"}
-        key = LINK in own, tuple(described.items()), tuple(pair for pair in own.items() if pair[0] not in LINKS_OWN)
+        own = topic_settings(image, name)
+        protected = is_protected(name, own)
+        values = tuple(pair for pair in own.values.items() if pair[0] not in LINKS_OWN)
+        key = own.linked.is_mirror, protected, tuple(described.items()), values
         if key not in self._known:
-            self._known[key] = list(self._differences(own, described))
+            config = replace(own.in_force(self._ground.broker), sprawl_delete_protection=protected)
+            self._known[key] = list(self._differences(own, config, described))
         for difference in self._known[key]:
             self._topics[difference].append(name)
         there = min((len(partition.replica_nodes) for partition in topic.partitions), default=0)
         here = min(len(partition.replicas) for partition in image.topics[name].partitions)
-        if here < there and not image.is_diskless(name):
+        if here < there and not own.is_diskless:
             self._topics[_SettingDifference(_REPLICAS, str(there), str(here), _SettingWeight.MATTERS)].append(name)
 
-    def _differences(self, own: Mapping[str, str], described: SourceSettings) -> Iterator[_SettingDifference]:
-        here = TopicConfig.accepted(own, self._ground.broker)
-        if LINK in own:
-            here = mirror_config(here, own)
+    def _differences(
+        self, own: OwnTopicSettings, here: TopicConfig, described: SourceSettings
+    ) -> Iterator[_SettingDifference]:
         values = {name: setting.value for name, setting in described.items()}
         there = TopicConfig.accepted(
             {name: value for name, value in values.items() if is_allowed(name, value)}, self._ground.broker
@@ -110,13 +111,13 @@ class SettingComparison:
         unvalidated = {name: text_of(there.value_of(name)) or "" for name in _OF_VALIDATION}  # Kafka has none of them
         for name, value in (unvalidated | values).items():
             definition = TOPIC_DEFINITIONS.get(name)
-            if name in _OF_ONE_CLUSTER or (name in RETENTION and follows_retention(own)):
+            if name in _OF_ONE_CLUSTER or (name in RETENTION and own.follows_retention):
                 continue
             if definition is None:
                 if described[name].origin == ConfigSource.TOPIC:
                     yield _SettingDifference(name, value, "unknown", _SettingWeight.HARMLESS)
             elif not definition.inert and not is_in_force(here, name, value):
-                if name in FOLLOWED and LINK in own and is_allowed(name, value):
+                if name in FOLLOWED and own.linked.is_mirror and is_allowed(name, value):
                     weight = _SettingWeight.FOLLOWS
                 elif name.startswith(_OF_STORAGE) or (is_allowed(name, value) and _is_harmless(name, there, here)):
                     weight = _SettingWeight.HARMLESS

@@ -9,19 +9,19 @@ from typing import Final
 
 from sprawl.client.topic_client import error_code
 from sprawl.config.delays import DELIVER_TO
-from sprawl.config.topics import TopicConfig
 from sprawl.contract.diagnosis import some_names
 from sprawl.contract.link_calls import WrittenBackPartition
 from sprawl.contract.link_findings import FindingKind, LinkAspect, LinkFinding, MoveStep, unchecked
 from sprawl.controller.topic_changes import Ground
-from sprawl.links.changes import is_followed, linked_topic
+from sprawl.links.changes import linked_topic
 from sprawl.links.facts import earlier_topics, gaps_of
-from sprawl.links.settings import FORWARD, LinkSettings, is_service_topic
 from sprawl.links.survey import missing_rights, why_not_copied
 from sprawl.links.topic_settings import SourceSettings, why_unknown
 from sprawl.links.verify.settings import SettingComparison
 from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.mirrors import LinkedTopic, MirrorState, follows_retention
+from sprawl.metadata.link_settings import FORWARD, LinkSettings, is_followed, is_service_topic
+from sprawl.metadata.mirrors import LinkedTopic, MirrorState
+from sprawl.metadata.own_settings import topic_settings
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import MetadataResponseTopic
 
@@ -145,7 +145,7 @@ class TopicComparison:
 
     def of_topics_here(self, at_source: Collection[str]) -> Iterator[LinkFinding]:
         """`at_source`: the names of all topics that the source shows."""
-        own = self._image.configs.get(ConfigKind.TOPIC, {})
+        own = self._image.configured(ConfigKind.TOPIC)
         linked = {name: topic for name in own if (topic := linked_topic(self._image, name)).link == self._link}
         promoted = sorted(name for name, topic in linked.items() if topic.state is MirrorState.PROMOTED)
         for name, topic in sorted(linked.items()):
@@ -253,10 +253,10 @@ class TopicComparison:
 
     def _older(self, topic: str, records: str) -> LinkFinding:
         """Old records may be missing on purpose. `groups.py` finds the groups that still need them."""
-        own = self._image.config(ConfigKind.TOPIC, topic)
-        config = TopicConfig.accepted(own, self._ground.broker)
+        own = topic_settings(self._image, topic)
+        config = own.in_force(self._ground.broker)
         text = f"the oldest {records} are only at the source"
-        if config.compacts and follows_retention(own):
+        if config.compacts and own.follows_retention:
             return _finding(FindingKind.RECORDS_MISSING, topic, f"is compacted, but {text}", _REFRESH)
         if self._settings.start_ms is not None and not config.compacts:
             return _finding(FindingKind.NOTE, topic, f"{text}, because of the link's start", "")

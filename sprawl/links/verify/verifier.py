@@ -25,15 +25,15 @@ from sprawl.contract.link_findings import (
     by_weight,
 )
 from sprawl.controller.controller import Controller
-from sprawl.links.changes import link_settings, mirrors_of, promoted_topics
+from sprawl.links.changes import mirrors_of, promoted_topics
 from sprawl.links.facts import gaps_of
 from sprawl.links.secrets import LinkSecrets
-from sprawl.links.settings import LinkSettings
 from sprawl.links.source import SourceCluster
 from sprawl.links.verify.inventory import SourceInventory
 from sprawl.links.verify.proof import RecordProof
 from sprawl.links.verify.results import accepted_of, all_compared_ms, with_acceptance
 from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.link_settings import LinkSettings, link_settings, stored_link
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
@@ -57,7 +57,7 @@ _DESCRIBE_SECONDS: Final = 3.0
 class _LinkState:
     """The facts that an operator's steps change."""
 
-    settings: Mapping[str, str]
+    settings: LinkSettings
     mirrors: Mapping[str, str]
     promoted: list[str]
     gaps: list[MirrorGap]
@@ -200,7 +200,7 @@ class LinkVerifier:
     @asynccontextmanager
     async def _source(self, name: str) -> AsyncIterator[SourceCluster]:
         """Raises `ApiError`."""
-        settings = LinkSettings.of(self._secrets.open(link_settings(self._quorum.image, name)))
+        settings = LinkSettings.of(self._secrets.open(stored_link(self._quorum.image, name)))
         source = SourceCluster(name, settings, self._runtime, lambda: self._quorum.image)
         try:
             yield source

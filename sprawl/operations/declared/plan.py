@@ -12,7 +12,7 @@ from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from sprawl.config.delays import DELIVER_TO
-from sprawl.controller.delay_topics import DELAY_TOPIC_SETTINGS
+from sprawl.controller.topic_rules.delays import DELAY_TOPIC_SETTINGS
 from sprawl.operations.declared.state import DeclaredKind, DeclaredState, DeclaredTopic, DeclaringFiles, Settings
 from sprawl.security.acl import AclEntry, Permission
 

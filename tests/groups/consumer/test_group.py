@@ -17,7 +17,7 @@ from sprawl.groups.consumer.members import (
 from sprawl.groups.consumer.records import TargetRecord
 from sprawl.groups.consumer.state import ConsumerGroupState
 from sprawl.groups.records import decode, encode
-from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.image import ConfigKind, StoredSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import SETTINGS, Coordinated, Member, at, image_of, run_until_stable
 from tests.groups.settings import DEFAULTS
@@ -230,7 +230,7 @@ def test_group_follows_new_partitions_and_deleted_topics() -> None:
 
 def test_group_may_have_timeouts_of_its_own() -> None:
     own = {"consumer.session.timeout.ms": "60000", "consumer.heartbeat.interval.ms": "7000"}
-    group = Coordinated(replace(IMAGE, configs={ConfigKind.GROUP: {"g": own}}))
+    group = Coordinated(replace(IMAGE, configs={ConfigKind.GROUP: {"g": StoredSettings(own)}}))
     answer = Member(group, "a").beat()
     assert answer is not None and answer.heartbeat_interval_ms == 7000
     for ms, members in ((50_000, 1), (11_000, 0)):

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from sprawl.alerts.catalog import NodeConditions
 from sprawl.client.topic_client import LATEST
 from sprawl.collectors.watch import Watch
 from sprawl.contract.alerts import Alert
@@ -266,7 +267,7 @@ def staged(monkeypatch: pytest.MonkeyPatch) -> Outcome:
     start = OpenNode.start
 
     async def start_watched(node: OpenNode) -> None:
-        watch = Watch(node.metrics, node._runtime)
+        watch = Watch(node.metrics, node._runtime, NodeConditions())
         node.on_built(watch.installed)
         await start(node)
         watches[node.services.identity.node_id] = watch

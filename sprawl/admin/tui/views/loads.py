@@ -8,7 +8,8 @@ from typing import Final
 from sprawl.admin.tui.listing import Row, Tone, header
 from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Turn, View, ViewContent
 from sprawl.contract.loads import ClientLoadRow, LoadRow
-from sprawl.operations.loads import client_name, costliest_clients, is_overloaded, latency_caveat, list_loads
+from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
+from sprawl.reporting.node_load import is_overloaded
 
 LOAD: Final = "/v1/load"
 

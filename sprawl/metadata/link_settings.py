@@ -21,11 +21,11 @@ from sprawl.config.definitions import (
     attribute,
     definitions_of,
     one_of,
+    parse_value,
     setting,
 )
 from sprawl.config.delays import PROGRESS_GROUP
-from sprawl.links.login import login_in
-from sprawl.security.key_stores import client_context
+from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, StoredSettings
 from sprawl.wire.sasl import AWS_MSK_IAM, MECHANISMS, OAUTHBEARER
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -111,16 +111,18 @@ class LinkSettings(_DerivesPatterns):
         _ = settings._topics, settings._groups, settings._principals, settings.start_ms
         return settings
 
-    def check_security(self) -> None:
-        """Reads certificates, which may take long. Raises `ApiError`."""
-        for_client = self.for_client()
-        try:
-            if self.has_login:
-                login_in(for_client)
-            if self.encrypted:
-                client_context(for_client)
-        except (OSError, ValueError) as problem:
-            raise _invalid(f"the settings for TLS or login cannot be used: {problem}") from None
+    @classmethod
+    def accepted(cls, texts: Mapping[str, str]) -> LinkSettings:
+        """Parses stored settings, without those that this version does not know."""
+        known = (name for name in texts if name in LINK_DEFINITIONS)
+        values: dict[str, Any] = {
+            attribute(name): parse_value(LINK_DEFINITIONS[name].type, texts[name]) for name in known
+        }
+        return cls(**values)
+
+    @property
+    def forwards(self) -> bool:
+        return self.writes == FORWARD
 
     @property
     def encrypted(self) -> bool:
@@ -195,6 +197,34 @@ class _Names:
 
 
 LINK_DEFINITIONS: Final[Mapping[str, Definition]] = definitions_of(LinkSettings)
+
+
+def has_link(image: MetadataImage, name: str) -> bool:
+    return bool(image.config(ConfigKind.LINK, name))
+
+
+def stored_link(image: MetadataImage, name: str) -> StoredSettings:
+    """Returns the text, to describe, change or unseal it. Raises `ApiError` if there is no such link."""
+    settings = image.config(ConfigKind.LINK, name)
+    if not settings:
+        known = ", ".join(sorted(image.configured(ConfigKind.LINK))) or "none"
+        raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: {known}.")
+    return settings
+
+
+def link_settings(image: MetadataImage, name: str) -> LinkSettings:
+    """Returns the settings with their secrets still sealed. Raises `ApiError` if there is no such link."""
+    return stored_link(image, name).parsed(LinkSettings.accepted)
+
+
+def is_followed(settings: LinkSettings, topic: str) -> bool:
+    return topic not in INTERNAL_TOPICS and topic != METADATA_TOPIC and settings.follows(topic)
+
+
+def is_expected(image: MetadataImage, topic: str) -> bool:
+    """Returns True if a link would follow a topic of this name. No client's question creates such a topic here, because
+    the source may have it."""
+    return any(is_followed(link_settings(image, name), topic) for name in image.configured(ConfigKind.LINK))
 
 
 def is_service_topic(topic: str) -> bool:

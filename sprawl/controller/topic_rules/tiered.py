@@ -1,0 +1,52 @@
+"""Rules for topics in the cloud tier. They are Kafka's (KIP-405, KIP-950)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from sprawl.config.topics import TopicConfig
+from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+
+
+def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
+    config = topic.config
+    if not config.remote_storage_enable:
+        return
+    if topic.is_internal:
+        yield RuleViolation("tiered internal", "Internal topics stay on the disk: remote.storage.enable is not theirs.")
+    if not topic.broker.remote_log_storage_system_enable:
+        yield RuleViolation(
+            "no tier",
+            "Tiered storage is disabled in the broker: remote.storage.enable needs "
+            "remote.log.storage.system.enable=true, and sprawl.tier.url, on every node.",
+        )
+    if config.deletes:
+        yield from _above(config, "local.retention.ms", "retention.ms", config.retention_ms)
+        yield from _above(config, "local.retention.bytes", "retention.bytes", config.retention_bytes)
+    yield from _above(config, "remote.copy.lag.ms", "local.retention.ms", config.local_ms)
+    yield from _above(config, "remote.copy.lag.bytes", "local.retention.bytes", config.local_bytes)
+
+
+def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iterator[RuleViolation]:
+    leaves_tier = before is not None and before.own.is_tiered and not after.own.is_tiered
+    if leaves_tier and not after.own.is_diskless and not after.config.remote_log_delete_on_disable:
+        yield RuleViolation(
+            "leaves the tier",
+            "The topic has records in the cloud tier. To keep them and stop uploads, set "
+            "remote.log.copy.disable=true, with remote.storage.enable=true. To delete them, set "
+            "remote.storage.enable=false with remote.log.delete.on.disable=true.",
+        )
+
+
+def _above(config: TopicConfig, name: str, limit_name: str, limit: int) -> Iterator[RuleViolation]:
+    """Yields a violation if a value is above its limit. -1 means no limit; a derived value always fits."""
+    value = config.value_of(name)
+    derived = -2 if name.startswith("local.") else -1
+    if limit >= 0 and value != derived and not 0 <= value <= limit:
+        shown = "-1, no limit" if value == -1 else value
+        yield RuleViolation(
+            (name, value, limit),
+            f"{name} ({shown}) must not be above {limit_name} ({limit}). Change either, or set {name}={derived}: "
+            "then it follows the other.",
+            adjustment={name: str(derived)},
+        )

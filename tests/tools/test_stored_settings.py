@@ -1,0 +1,24 @@
+"""The lint rule that keeps the text of settings with its owners."""
+
+from collections import defaultdict
+
+import pytest
+
+from tools.stored_settings import trespasses
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        'image.config(ConfigKind.TOPIC, name).get("diskless.enable") == "true"',
+        "image.configs.get(\n    ConfigKind.LINK\n)",
+        'own.stored_text["cleanup.policy"]',
+        "ConfigRecord(resource_type=kind)",
+        "setting_records(ConfigKind.TOPIC, name, changes)",
+    ],
+)
+def test_only_an_owner_may(source):
+    owners = defaultdict(lambda: ["sprawl/metadata/*"])
+    assert not list(trespasses("sprawl/metadata/notes.py", source, owners))
+    [line] = trespasses("sprawl/api/topics.py", f"\n{source}", owners)
+    assert line.startswith("sprawl/api/topics.py:2 ")
