@@ -22,6 +22,7 @@ nav:
       - how-to/compose.md
       - how-to/connect.md
       - how-to/three-nodes.md
+      - how-to/load-balancer.md
       - how-to/topics-in-git.md
       - how-to/cloud-tier.md
       - how-to/work-queue.md

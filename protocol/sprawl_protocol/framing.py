@@ -35,6 +35,12 @@ LEAST_ROOM: Final = 16 * 1024
 _USUAL_MOST: Final = 2 * 1024 * 1024
 GROWTH: Final = 16
 """Ratio of a frame's memory to the bytes that have arrived."""
+PROXY_STARTS: Final = (b"PROX", b"\r\n\r\n")
+"""The first bytes of the PROXY protocol's two versions."""
+UNEXPECTED_PROXY_HEADER: Final = (
+    "this is a PROXY protocol header, which this listener does not expect from this address: list the load balancer in "
+    "sprawl.trusted.proxies, or turn its header off"
+)
 
 _LENGTH: Final = struct.Struct(">i")
 _FRAME_HEAD: Final = struct.Struct(">ii")
@@ -244,6 +250,8 @@ class FrameReader:
             f"less before authentication)"
         )
         head = bytes(self._scratch[pos : pos + _LENGTH.size])
+        if head in PROXY_STARTS:
+            return UNEXPECTED_PROXY_HEADER
         if head in _HTTP_WORDS:
             return f"{wrong}: this is an HTTP request, and here is a Kafka listener; status pages have their own port"
         if head == _HTTP_ANSWER:

@@ -36,7 +36,7 @@ from sprawl.config.definitions import (
     one_of,
     setting,
 )
-from sprawl.config.http_settings import PATH_PREFIX, HttpConfig
+from sprawl.config.http_settings import ADDRESS_RANGES, PATH_PREFIX, HttpConfig
 from sprawl.config.identity import SECRET_FILE
 from sprawl.config.listeners import (
     BY_DEFAULT,
@@ -146,6 +146,14 @@ class BrokerConfig(
         "connected first, and every node answers all requests. `listener.name.NAME.sprawl.routing` sets it for one "
         "listener.",
         enum=Routing,
+    )
+    sprawl_trusted_proxies: tuple[str, ...] = setting(
+        LIST,
+        (),
+        "Addresses or ranges of load balancers that name each client with the PROXY protocol, version 1 or 2. They "
+        "must send the header, and others must not. `listener.name.NAME.sprawl.trusted.proxies` sets it for one "
+        "listener.",
+        ADDRESS_RANGES,
     )
     sprawl_host: str = setting(
         STRING,

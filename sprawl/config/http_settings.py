@@ -17,6 +17,7 @@ PATH_PREFIX: Final = Allowed(
     "a path such as /kafka that does not begin with /v1, /console, /iceberg, /subjects, /schemas or /config",
     lambda path: _PREFIX.fullmatch(path) is not None,
 )
+ADDRESS_RANGES: Final = Allowed("a list of IP addresses or ranges", lambda value: parses(_address_range, *value))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -40,7 +41,7 @@ class HttpConfig:
         (),
         "Addresses or ranges of proxies, such as `10.0.0.0/8`, whose headers `X-Forwarded-For`, `X-Forwarded-Proto` "
         "and `X-Forwarded-Host` count. With them, a proxy may end TLS for the HTTP address.",
-        Allowed("a list of IP addresses or ranges", lambda value: parses(_address_range, *value)),
+        ADDRESS_RANGES,
     )
     sprawl_http_path_prefix: str = setting(
         STRING,

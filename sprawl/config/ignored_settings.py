@@ -320,7 +320,7 @@ _FOREIGN_KEYS: Final = {
 _BEGINNINGS: Final = {
     "zookeeper.": "Sprawl needs no ZooKeeper: nodes store the metadata, and find each other with sprawl.seeds",
     "password.encoder.": "it protects secrets in ZooKeeper, which Sprawl does not use",
-    "listener.name.": "only TLS, SASL, limits of connections and sprawl.routing can differ between listeners",
+    "listener.name.": "only TLS, SASL, limits of connections, proxies and sprawl.routing can differ between listeners",
     "config.providers.": "Sprawl cannot load Java classes",
     "remote.log.metadata.": "use sprawl.tier.url to configure the tier",
     "rlmm.config.": "use sprawl.tier.url to configure the tier",

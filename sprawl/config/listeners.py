@@ -254,15 +254,15 @@ TLS_STORES: Final = (
 that way."""
 _LISTENER_KEY: Final = re.compile(
     r"listener\.name\.(?P<where>.+?)\.(?P<key>(?:ssl|sasl)\..+|connections\.max\.reauth\.ms|sprawl\.routing"
-    rf"|{'|'.join(map(re.escape, CONNECTION_LIMITS))})"
+    rf"|sprawl\.trusted\.proxies|{'|'.join(map(re.escape, CONNECTION_LIMITS))})"
 )
 
 
 def plain_key(key: str) -> str | None:
     """Returns the setting that `key` sets for one listener, or for one SASL mechanism of it; None for other keys.
 
-    `listener.name.NAME.KEY` wins over `KEY`, as in Kafka. Only settings of TLS and SASL, the limits on connections and
-    the routing can differ between listeners.
+    `listener.name.NAME.KEY` wins over `KEY`, as in Kafka. Only settings of TLS and SASL, the limits on connections,
+    the routing and the proxies can differ between listeners.
     """
     match = _LISTENER_KEY.fullmatch(key)
     return None if match is None else match["key"]

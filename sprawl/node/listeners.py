@@ -87,6 +87,7 @@ class Listeners:
                 tls=self._tls_of(endpoint),
                 turns=self.turns,
                 harm=self.harm,
+                proxies=self._config.for_listener(endpoint.name).sprawl_trusted_proxies,
             )
             await listener.open()
             listener.serve()

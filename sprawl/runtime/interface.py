@@ -28,6 +28,24 @@ class ListeningSocket(Protocol):
     async def wait_closed(self) -> None: ...
 
 
+class AcceptedSocket(Protocol):
+    """A connection before TLS, and before it has a protocol."""
+
+    @property
+    def peer(self) -> tuple[str, int]: ...
+
+    async def peek(self, size: int) -> bytes:
+        """Waits for one to `size` bytes, and leaves them unread. Raises `OSError`, also at the end of the stream."""
+
+    def skip(self, size: int) -> None:
+        """Drops bytes that `peek` has returned. Raises `OSError`."""
+
+
+ProtocolFactory = Callable[[], asyncio.BaseProtocol]
+Preamble = Callable[[AcceptedSocket], Awaitable[ProtocolFactory]]
+"""Reads the first bytes of a connection, and returns its factory in place of the listener's. `OSError` closes it."""
+
+
 class Datagram(Protocol):
     """An UDP endpoint."""
 
@@ -87,6 +105,7 @@ class Network(Protocol):
         *,
         backlog: int = 1024,
         tls: ssl.SSLContext | None = None,
+        preamble: Preamble | None = None,
     ) -> ListeningSocket:
         """Serve TCP; port 0 picks a free one. Raises `OSError` if the address cannot be had."""
 

@@ -18,7 +18,7 @@ from typing import Any, Final, TypeVar
 from weakref import WeakSet
 
 from sprawl.runtime import Datagram, KeyValueStore, ListeningSocket, SmallState
-from sprawl.runtime.interface import Buffer
+from sprawl.runtime.interface import AcceptedSocket, Buffer, Preamble, ProtocolFactory
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.runtime.real.files import RealFile
@@ -105,15 +105,20 @@ class KillableNetwork(RealNetwork):
         *,
         backlog: int = 1024,
         tls: ssl.SSLContext | None = None,
+        preamble: Preamble | None = None,
     ) -> ListeningSocket:
-        def noted() -> asyncio.BaseProtocol:
-            protocol = factory()
+        def noted(make: ProtocolFactory = factory) -> asyncio.BaseProtocol:
+            protocol = make()
             if isinstance(protocol, Connection):
                 self._incoming.add(protocol)
             return protocol
 
+        async def noted_after(read: Preamble, accepted: AcceptedSocket) -> ProtocolFactory:
+            return partial(noted, await read(accepted))
+
         self._life.check()
-        listener = await super().listen(noted, host, port, backlog=backlog, tls=tls)
+        noting = None if preamble is None else partial(noted_after, preamble)
+        listener = await super().listen(noted, host, port, backlog=backlog, tls=tls, preamble=noting)
         self._listeners.append(listener)
         return listener
 

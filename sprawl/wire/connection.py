@@ -163,6 +163,10 @@ class Connection(asyncio.BufferedProtocol):
     def principal(self) -> Principal:
         return self.context.principal
 
+    def set_client(self, host: str, port: int) -> None:
+        self.client_host = self.context.client_host = host
+        self.client_port = self.context.client_port = port
+
     def log_in(self, principal: Principal, certificate_hash: bytes) -> None:
         """Carries out requests for the principal that TLS has found. `certificate_hash` is that of this node's own
         certificate."""
@@ -215,9 +219,8 @@ class Connection(asyncio.BufferedProtocol):
         self.context.start_tls = self._start_tls
         self.context.takes_files = self._take_files
         peer = transport.get_extra_info("peername")
-        if peer:
-            self.client_host, self.client_port = str(peer[0]), int(peer[1])
-            self.context.client_host, self.context.client_port = self.client_host, self.client_port
+        if peer and self.client_host == "unknown":  # a PROXY header goes first
+            self.set_client(str(peer[0]), int(peer[1]))
         here = transport.get_extra_info("sockname")
         if here:
             self.context.local_address = (str(here[0]), int(here[1]))

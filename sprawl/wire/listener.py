@@ -9,11 +9,14 @@ import asyncio
 import itertools
 import logging
 from asyncio.tasks import sleep
+from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
+from sprawl.runtime.interface import AcceptedSocket, ProtocolFactory
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
 from sprawl.wire.admission import Admission, ConnectionLimits
@@ -21,6 +24,8 @@ from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
 from sprawl.wire.memory import AnswerMemory, RequestMemory
 from sprawl.wire.produce_turns import ProduceTurns
+from sprawl.wire.proxy_protocol import ProxyGate, refuse_header_before_tls
+from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.framing import SCRATCH_BYTES
 
 if TYPE_CHECKING:
@@ -54,9 +59,10 @@ class KafkaListener:
         tls: ListenerTls | None = None,
         turns: ProduceTurns | None = None,
         harm: ClientHarm | None = None,
+        proxies: Sequence[str] = (),
     ) -> None:
         """Listeners of one node share `admission` and `turns`. Without `admission`, connections have no limit. `tls` is
-        None if clients speak plain text."""
+        None if clients speak plain text. `proxies` are the addresses that send a PROXY header."""
         self.name = name
         self.host = host
         self._port = port
@@ -69,6 +75,7 @@ class KafkaListener:
         self._ids = ids
         self._admission = admission or Admission()
         self.tls = tls
+        self._proxies = ProxyGate(proxies) if proxies else None
         self._harm = harm or ClientHarm()
         self._turns = turns or ProduceTurns()
         self._scratch = bytearray(SCRATCH_BYTES)
@@ -98,6 +105,7 @@ class KafkaListener:
             self._port,
             backlog=self._limits.backlog,
             tls=None if self.tls is None else self.tls.context,
+            preamble=None if self.tls is None and self._proxies is None else self._read_proxy_header,
         )
         self._sweeper = asyncio.create_task(self._sweep(), name=f"sweep {self.name}")
 
@@ -132,14 +140,27 @@ class KafkaListener:
         if self._listener is not None:
             await self._listener.wait_closed()
 
-    def _accept_tls(self) -> TlsChannel:
+    async def _read_proxy_header(self, accepted: AcceptedSocket) -> ProtocolFactory:
+        """Raises `OSError` if the connection must be closed."""
+        try:
+            client = None if self._proxies is None else await self._proxies.client_of(accepted)
+            if self.tls is None:
+                return partial(self._accept, client)
+            await refuse_header_before_tls(accepted)
+        except ProtocolError as problem:
+            if self._log_limiter.due((accepted.peer[0], "PROXY"), self._clock.monotonic()):
+                log.warning("%s: closing a connection from %s: %s", self.name, accepted.peer[0], problem)
+            raise ConnectionAbortedError(str(problem)) from None
+        return partial(self._accept_tls, client)
+
+    def _accept_tls(self, client: tuple[str, int] | None = None) -> TlsChannel:
         from sprawl.wire.tls_channel import TlsChannel  # imports cryptography, which listeners without TLS do not need
 
         assert self.tls is not None, "this listener speaks TLS"
-        return TlsChannel(self._accept(), self.tls.principal_of)
+        return TlsChannel(self._accept(client), self.tls.principal_of)
 
-    def _accept(self) -> Connection:
-        return Connection(
+    def _accept(self, client: tuple[str, int] | None = None) -> Connection:
+        connection = Connection(
             next(self._ids),
             self._dispatcher,
             self._limits,
@@ -154,6 +175,9 @@ class KafkaListener:
             self._network.with_files,
             self._turns,
         )
+        if client is not None:
+            connection.set_client(*client)
+        return connection
 
     def _enter(self, connection: Connection) -> bool:
         """Returns False if the connection must be closed."""

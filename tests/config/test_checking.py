@@ -77,7 +77,7 @@ def test_a_file_of_a_controller_says_that_there_are_none() -> None:
         ("confluent.license", "Confluent Server"),
         (
             "listener.name.internal.num.network.threads",
-            "only TLS, SASL, limits of connections and sprawl.routing can differ",
+            "only TLS, SASL, limits of connections, proxies and sprawl.routing can differ",
         ),
         ("log.retenton.ms", "did you mean log.retention.ms?"),
     ],

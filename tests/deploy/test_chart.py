@@ -127,7 +127,7 @@ def test_a_pod_has_time_to_leave_but_a_hung_one_is_killed_soon(tmp_path: Path) -
 
 def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) -> None:
     gate = {"name": "gate", "port": 30092, "host": "192.0.2.1", "type": "NodePort", "insecure": True}
-    listeners = [INSIDE, OUTSIDE | {"tlsSecret": "public"}, gate]
+    listeners = [INSIDE, OUTSIDE | {"tlsSecret": "public", "trustedProxies": ["10.0.0.0/24"]}, gate]
     manifests = render(tmp_path, defaults="0.4", users=SECURE["users"], listeners=listeners)
     config = config_of(manifests)
     assert [(each.protocol, each.advertised_host, each.advertised_port) for each in config.endpoints] == [
@@ -136,6 +136,8 @@ def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) ->
         ("SASL_PLAINTEXT", "192.0.2.1", 30092),
     ]
     assert config.any_node_listeners == {"OUTSIDE", "GATE"}
+    proxies = [config.for_listener(endpoint.name).sprawl_trusted_proxies for endpoint in config.endpoints]
+    assert proxies == [(), ("10.0.0.0/24",), ()]
     assert (config.sprawl_host, config.sprawl_peer_host) == ("machine-a", "sprawl-1.sprawl-nodes.kafka.svc")
     balancer = manifests["Service", "sprawl-outside"]["spec"]
     [port] = balancer["ports"]

@@ -15,7 +15,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Final, TypeVar, cast
 
-from sprawl.runtime.interface import Datagram, ListeningSocket
+from sprawl.runtime.interface import Datagram, ListeningSocket, Preamble
 from tools.simulated_runtime.fabric import Fabric, Listening
 from tools.simulated_runtime.scheduler import Event
 
@@ -67,7 +67,9 @@ class SimulatedNetwork:
         *,
         backlog: int = 1024,
         tls: ssl.SSLContext | None = None,
+        preamble: Preamble | None = None,
     ) -> ListeningSocket:
+        """Never calls `preamble`, because simulated networks have no load balancers that send headers."""
         self._process.check()
         node = self._process.node
         loopback_only = self._fabric.check_bindable(node, host)

@@ -31,6 +31,7 @@ imagePullSecrets: []
 #   type         Type of that service: LoadBalancer (default), NodePort (`port` is the node port), or ClusterIP for a gateway.
 #   annotations, nodePort, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy   As in that service.
 #   tlsSecret    A certificate instead of that in `tls`, for a listener with `host`.
+#   trustedProxies   Addresses or ranges of the load balancer, if it sends the PROXY protocol (docs/how-to/load-balancer.md).
 #   insecure     Allows `host` without TLS or without logins.
 listeners:
   - {name: kafka, port: 9092}

@@ -21,6 +21,7 @@ from sprawl.operations.configs import topic_settings
 from sprawl.operations.disks import disks_of
 from sprawl.operations.doctor.checks import CHECKS, NOT_QUICK, diagnose, is_well
 from sprawl.operations.doctor.facts import NO_CONTROLLER, Facts, VoterLag
+from sprawl.operations.doctor.host_rules import blind_host_rules
 from sprawl.operations.doctor.machines import judge_stop
 from sprawl.operations.doctor.outages import DISKLESS
 from sprawl.operations.errors import DENIED, UNREACHABLE, ClusterRefusedError
@@ -191,9 +192,14 @@ async def facts_of(
     if lags is None:
         lags = [] if silent else await attempt(DoctorCheck.LAG, group_lags(cluster, marker_ends(facts.verdicts)), [])
     behind = list(lags)
+    blind = None
+    if answering and not silent:
+        rules = blind_host_rules(cluster, answering[0], has_acls=access.checked)
+        blind = await attempt(DoctorCheck.SETTINGS, rules, None)
     return replace(
         facts,
         disks=disks,
+        blind_host_rules=blind,
         secret_files={
             broker: await _secret_file(cluster, broker) for broker in answering if controller == NO_CONTROLLER
         },

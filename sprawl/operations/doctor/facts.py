@@ -16,6 +16,7 @@ from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk
+from sprawl.operations.doctor.host_rules import BlindHostRules
 from sprawl.operations.layout import Placed
 from sprawl.security.acl import AclEntry
 
@@ -48,6 +49,7 @@ class Facts:
     topic_acls: Sequence[AclEntry] = ()
     """Is only collected in clusters with delay topics."""
     access: Settings = field(default_factory=Settings)
+    blind_host_rules: BlindHostRules | None = None
     deserted: Collection[str] = ()
     """Groups without members."""
     verdicts: Sequence[Verdict] = ()

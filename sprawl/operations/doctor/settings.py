@@ -12,6 +12,7 @@ from sprawl.contract.diagnosis import (
     Level,
     Subject,
     SubjectType,
+    some_names,
 )
 from sprawl.metadata.image import FORMER_REPLICAS
 from sprawl.operations.acl_reasons import bypassed_denials, delay_targets
@@ -29,6 +30,9 @@ NO_SPARE_REPLICA: Final = ProblemKind("no-spare-replica", DoctorCheck.SETTINGS, 
 ONE_COPY: Final = ProblemKind("one-copy", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
 ACL_BYPASSED: Final = ProblemKind("acl-bypassed", DoctorCheck.SETTINGS, Level.WARNING, _PAGE)
 NO_AUTHORIZER: Final = ProblemKind("no-authorizer", DoctorCheck.SETTINGS, Level.WARNING, "security.md#permissions")
+HOST_RULES_BLIND: Final = ProblemKind(
+    "host-rules-blind", DoctorCheck.SETTINGS, Level.WARNING, "how-to/load-balancer.md#the-addresses-of-clients"
+)
 FEATURE_LOW: Final = ProblemKind("feature-low", DoctorCheck.SETTINGS, Level.ADVICE, _PAGE)
 SHRUNK: Final = ProblemKind(
     "shrunk", DoctorCheck.SETTINGS, Level.ADVICE, "operations.md#a-majority-of-the-voters-is-lost"
@@ -36,7 +40,7 @@ SHRUNK: Final = ProblemKind(
 
 
 def check_settings(facts: Facts) -> Iterator[Finding]:
-    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls, _missing_authorizer):
+    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls, _missing_authorizer, _host_rules):
         yield from check(facts)
 
 
@@ -139,6 +143,20 @@ def _missing_authorizer(facts: Facts) -> Iterator[Finding]:
             "authorizer=true). Add allow.everyone.if.no.acl.found=true until all applications have their ACLs"
         )
         yield NO_AUTHORIZER.about([], cause, step)
+
+
+def _host_rules(facts: Facts) -> Iterator[Finding]:
+    if blind := facts.blind_host_rules:
+        cause = (
+            f"behind a proxy, all clients of listener {', '.join(blind.listeners)} have one address, so these rules "
+            f"cannot tell them apart: {some_names(blind.rules)}"
+        )
+        step = (
+            "let the load balancer send the PROXY protocol, and set "
+            f"listener.name.{blind.listeners[0].lower()}.sprawl.trusted.proxies to its address; to 0.0.0.0 if it "
+            "keeps the clients' addresses"
+        )
+        yield HOST_RULES_BLIND.about([], cause, step)
 
 
 def _features(facts: Facts) -> Iterator[Finding]:

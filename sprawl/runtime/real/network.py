@@ -16,7 +16,7 @@ from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeVar
 
-from sprawl.runtime.interface import Datagram, ListeningSocket
+from sprawl.runtime.interface import Datagram, ListeningSocket, Preamble
 from sprawl.runtime.real import datagrams
 from sprawl.runtime.real.file_parts import SendfileTransport
 
@@ -43,12 +43,13 @@ class RealNetwork:
         *,
         backlog: int = 1024,
         tls: ssl.SSLContext | None = None,
+        preamble: Preamble | None = None,
     ) -> ListeningSocket:
         loop = asyncio.get_running_loop()
         server = await loop.create_server(factory, host or None, port, reuse_address=True, start_serving=False)
         bound = [socket.socket(fileno=os.dup(each.fileno())) for each in server.sockets]
         server.close()
-        return Acceptor(bound, factory, tls, backlog)
+        return Acceptor(bound, factory, tls, backlog, preamble)
 
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None
@@ -117,6 +118,27 @@ class AcceptPace:
         return max(0.0, -self._left / PER_SECOND)
 
 
+class PeekedSocket:
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        self.peer: tuple[str, int] = connection.getpeername()[:2]
+
+    async def peek(self, size: int) -> bytes:
+        loop = asyncio.get_running_loop()
+        readable = asyncio.Event()
+        loop.add_reader(self._connection, readable.set)
+        try:
+            await readable.wait()
+        finally:
+            loop.remove_reader(self._connection)
+        if data := self._connection.recv(size, socket.MSG_PEEK):
+            return data
+        raise ConnectionResetError("the other end has closed the connection")
+
+    def skip(self, size: int) -> None:
+        self._connection.recv(size)
+
+
 class Acceptor:
     """Accepts connections a few at a time, so that a flood of them does not hold up requests.
 
@@ -125,7 +147,7 @@ class Acceptor:
     a flood uses at most a sixth of a core.
     """
 
-    __slots__ = ("_factory", "_listening", "_loop", "_opening", "_pace", "_resuming", "_tls", "port")
+    __slots__ = ("_factory", "_listening", "_loop", "_opening", "_pace", "_preamble", "_resuming", "_tls", "port")
 
     def __init__(
         self,
@@ -133,11 +155,13 @@ class Acceptor:
         factory: Callable[[], asyncio.BaseProtocol],
         tls: ssl.SSLContext | None,
         backlog: int,
+        preamble: Preamble | None = None,
     ) -> None:
         self.port: int = listening[0].getsockname()[1]
         self._listening = listening
         self._factory = factory
         self._tls = tls
+        self._preamble = preamble
         self._loop = asyncio.get_running_loop()
         self._pace = AcceptPace()
         self._opening: set[asyncio.Task[object]] = set()
@@ -189,13 +213,21 @@ class Acceptor:
 
     def _open(self, connection: socket.socket) -> None:
         connection.setblocking(False)
-        timeout = None if self._tls is None else _HANDSHAKE_SECONDS
-        opening = self._loop.connect_accepted_socket(
-            self._factory, connection, ssl=self._tls, ssl_handshake_timeout=timeout
-        )
-        task: asyncio.Task[object] = self._loop.create_task(opening, name="accept")
+        task: asyncio.Task[object] = self._loop.create_task(self._connect(connection), name="accept")
         self._opening.add(task)
         task.add_done_callback(self._opened)
+
+    async def _connect(self, connection: socket.socket) -> None:
+        factory = self._factory
+        if self._preamble is not None:
+            with contextlib.ExitStack() as on_failure:
+                on_failure.callback(connection.close)
+                factory = await self._preamble(PeekedSocket(connection))
+                if not self._listening:
+                    return
+                on_failure.pop_all()
+        timeout = None if self._tls is None else _HANDSHAKE_SECONDS
+        await self._loop.connect_accepted_socket(factory, connection, ssl=self._tls, ssl_handshake_timeout=timeout)
 
     def _opened(self, task: asyncio.Task[object]) -> None:
         self._opening.discard(task)

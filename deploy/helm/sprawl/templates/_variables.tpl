@@ -36,6 +36,9 @@ SPRAWL_CLUSTER_SECRET_FILE: /run/sprawl/cluster.secret
 {{- $advertised = append $advertised (printf "%s://%s" .kafkaName $address) }}
 {{- $protocols = append $protocols (printf "%s:%s" .kafkaName .protocol) }}
 {{ if $at }}KAFKA_LISTENER_NAME_{{ .kafkaName }}_{{ end }}SPRAWL_ROUTING: {{ .routing }}
+{{- if .trustedProxies }}
+KAFKA_LISTENER_NAME_{{ .kafkaName }}_SPRAWL_TRUSTED_PROXIES: {{ join "," .trustedProxies | quote }}
+{{- end }}
 {{- if .tlsSecret }}
 KAFKA_LISTENER_NAME_{{ .kafkaName }}_SSL_KEYSTORE_LOCATION: /etc/sprawl/tls-{{ .name }}/tls.key,/etc/sprawl/tls-{{ .name }}/tls.crt
 {{- end }}
