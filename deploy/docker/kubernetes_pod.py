@@ -1,15 +1,18 @@
-# ruff: noqa: TID251, T201, S603, S606
+# ruff: noqa: TID251, T201, S603, S606, S607
 """Runs in the pods of the Helm chart, and adds what the chart cannot know when it is rendered.
 
     python kubernetes_pod.py start              starts the pod's nodes
     python kubernetes_pod.py apply FILE FLAGS   applies a file, and tries again while the cluster starts or restarts
+    python kubernetes_pod.py recover FLAGS      runs `sprawl recover-quorum` with the settings of the pod's nodes
 
-Both first write a profile, with which `sprawl-admin` in this pod reaches the cluster as its super user.
+All first write a profile, with which `sprawl-admin` in this pod reaches the cluster as its super user.
 """
 
 from __future__ import annotations
 
+import json
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -19,6 +22,8 @@ from pathlib import Path
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 from entrypoint import DATA, escaped, with_kafkas_names
+from entrypoint import settings as image_settings
+from kubernetes_defaults import choice_of_others, store_choice, stored_choice
 
 from sprawl.admin.client_settings import Profiles, save
 from sprawl.admin.target import profiles_path
@@ -50,6 +55,20 @@ def node_variables(env: Mapping[str, str], pods: int) -> dict[str, str]:
         # A single replica is enough where a partition has no other. With two pods, one must be able to restart.
         "KAFKA_MIN_INSYNC_REPLICAS": "1" if pods == 2 else "2",
     }
+
+
+def with_cluster_defaults(env: Mapping[str, str]) -> dict[str, str]:
+    """Returns the variables for the cluster's `defaults`, and stores that choice on the volume."""
+    if "POD_DEFAULTS" not in env:  # an earlier chart
+        return dict(env)
+    rendered = choice = env["POD_DEFAULTS"]
+    volume = Path(env.get("KAFKA_LOG_DIRS", DATA))
+    if "POD_OTHER_DEFAULTS" in env:
+        hosts = [seed.rpartition(":")[0] for seed in env["SPRAWL_SEEDS"].split(",")]
+        choice = stored_choice(volume, rendered) or choice_of_others(env["SPRAWL_PEER_HOST"], hosts, rendered)
+    store_choice(volume, choice)
+    changes = {} if choice == rendered else json.loads(env["POD_OTHER_DEFAULTS"])
+    return {name: value for name, value in {**env, **changes}.items() if changes.get(name) != ""}
 
 
 def start_flags(env: Mapping[str, str]) -> list[str]:
@@ -115,6 +134,12 @@ def main() -> None:
         command = ["sprawl-admin", "--profile=pod", "apply", "--yes", "--output=table", *words]
         sys.exit(retried(lambda: subprocess.call(command), APPLY_SECONDS))
     env = node_variables(env, int((MOUNTS / "size/replicas").read_text())) | env
+    if action == "recover":
+        os.execvpe("sprawl", ["sprawl", "recover-quorum", *words], image_settings(env))
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # process 1 ignores signals without a handler
+    env = with_cluster_defaults(env)
+    if "POD_IDLE_CORES" in env:
+        print(env["POD_IDLE_CORES"], file=sys.stderr)
     if "POD_FIRST_SUPER_USER" in env and not env.get("KAFKA_SUPER_USERS"):
         env["KAFKA_SUPER_USERS"] = escaped(principal_of(tool, MOUNTS))
     entrypoint = str(Path(__file__).with_name("entrypoint.py"))

@@ -2,7 +2,8 @@
 """The stop hook of the chart's pods: `python kubernetes_stop.py SECONDS`.
 
 A pod that goes for good, because its stateful set has become smaller, first moves its replicas to the other pods. Any
-other pod waits until it may stop, at most for SECONDS. No pod waits if all pods stop.
+other pod waits until the controller grants its stop. The hook is no veto: Kubernetes stops the pod when it ends, with
+any exit code. So it uses all SECONDS while waiting can help. No pod waits if all pods stop.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from kubernetes_secret import in_this_pod
 
 SIZE = Path("/etc/sprawl/size/replicas")
 NOT_YET, NO_ANSWER = 7, 5
+ROUND_SECONDS = 60
 UNINSTALLED = (HTTPStatus.NOT_FOUND, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 
 
@@ -38,13 +40,27 @@ def wanted_pods(name: str) -> int:
         return pods
 
 
-def prepare(number: int, pods: Callable[[], int], prepare_stop: Callable[..., int], seconds: str) -> int:
-    """Returns the last exit code of `prepare_stop`. Reads the size again and again, because it may be raised again."""
-    while 0 < (size := pods()) <= number:
-        code = prepare_stop("--leave", f"--data-dir={os.environ.get('KAFKA_LOG_DIRS', DATA)}", "--wait=60")
-        if code not in (NOT_YET, NO_ANSWER):
+def prepare(
+    number: int,
+    pods: Callable[[], int],
+    prepare_stop: Callable[..., int],
+    seconds: float,
+    now: Callable[[], float] = time.monotonic,
+) -> int:
+    """Returns the last exit code of `prepare_stop`. Reads the size in each round, because it may change."""
+    deadline = now() + seconds
+    while size := pods():
+        began = now()
+        wait = max(0, min(ROUND_SECONDS, deadline - began))
+        if size <= number:
+            code = prepare_stop("--leave", f"--data-dir={os.environ.get('KAFKA_LOG_DIRS', DATA)}", f"--wait={wait}")
+            waiting_can_help = code in (NOT_YET, NO_ANSWER)
+        else:
+            code = prepare_stop(f"--wait={wait}")
+            waiting_can_help = code != 0 and now() - began >= wait  # the command ends earlier if it cannot tell
+        if not waiting_can_help or now() >= deadline:
             return code
-    return prepare_stop(f"--wait={seconds}") if size else 0
+    return 0
 
 
 def run_prepare_stop(*flags: str) -> int:
@@ -68,4 +84,4 @@ def write_to_log() -> None:
 if __name__ == "__main__":
     write_to_log()
     release, _, ordinal = os.environ["POD_NAME"].rpartition("-")
-    sys.exit(prepare(int(ordinal), lambda: wanted_pods(release), run_prepare_stop, sys.argv[1]))
+    sys.exit(prepare(int(ordinal), lambda: wanted_pods(release), run_prepare_stop, float(sys.argv[1])))

@@ -15,6 +15,8 @@ HANDOVER_SECONDS: Final = 1.0
 """Time for replicating all records of the old leader."""
 LEAVE_FILE: Final = "leave"
 """`sprawl prepare-stop --leave` keeps this file in the data directory while it runs."""
+CHART_DEFAULTS_PAGE: Final = "/defaultsz"
+"""Tells a pod with an empty volume the Helm chart's `defaults` of this cluster."""
 
 
 class StopVerdict(IntEnum):

@@ -16,8 +16,10 @@ from typing import TYPE_CHECKING, Final
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import (
+    COPY_FILE,
     LOCK_FILE,
     SECRET_FILE,
+    STATE_FILE,
     Identity,
     establish,
     has_state,
@@ -215,7 +217,9 @@ def directories_below(parent: str, runtime: Runtime) -> list[str]:
 
 
 def _check_owner(directory: str) -> None:
-    if (owner := Path(directory).stat().st_uid) != os.geteuid():
+    """Goes by the node's own files, because a volume of Kubernetes belongs to root."""
+    state = next(file for name in (STATE_FILE, COPY_FILE) if (file := Path(directory, name)).exists())
+    if (owner := state.stat().st_uid) != os.geteuid():
         reason = f"belongs to user {owner}. Run the command as this user, so that the node can open the new files."
         raise ConfigError("log.dirs", directory, reason)
 

@@ -67,7 +67,7 @@ def prepare_stop(address: str, seconds: float, path: str = "/stopz") -> int:
     printed = ""
     while True:
         try:
-            code, words = _ask_page(host, port, path, _ANSWER_SECONDS, encrypted=encrypted)
+            code, words = ask_page(host, port, path, _ANSWER_SECONDS, encrypted=encrypted)
         except OSError as problem:
             if time.monotonic() >= min(deadline, answered_at + _SILENT_SECONDS):
                 return _no_answer(address, problem)
@@ -112,11 +112,11 @@ def _failed(message: str, code: int) -> int:
 
 def ask_ready(host: str, port: int, timeout: float, *, encrypted: bool = False) -> tuple[bool, str]:
     """Returns the answer and its reason. Raises `OSError`."""
-    code, words = _ask_page(host, port, "/readyz", timeout, encrypted=encrypted)
+    code, words = ask_page(host, port, "/readyz", timeout, encrypted=encrypted)
     return code == 200, words
 
 
-def _ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> tuple[int, str]:
+def ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> tuple[int, str]:
     """Returns the status and the text. A node that serves HTTPS only is asked that way. Raises `OSError`."""
     try:
         answer = _asked(host, port, path, timeout, encrypted=encrypted)
@@ -126,7 +126,7 @@ def _ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: boo
         return int(status_line[1]), answer.partition(b"\r\n\r\n")[2].decode("utf-8", "replace").strip()
     if encrypted:
         raise ConnectionError("no HTTP answer")
-    return _ask_page(host, port, path, timeout, encrypted=True)
+    return ask_page(host, port, path, timeout, encrypted=True)
 
 
 def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> bytes:

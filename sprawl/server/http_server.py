@@ -25,7 +25,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secret_in
 from sprawl.config.listeners import HTTP, HttpAddress, address
-from sprawl.contract.nodes import StopAnswer, StopVerdict
+from sprawl.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerdict
 from sprawl.extras import install_advice
 from sprawl.node.listeners import Listeners
 from sprawl.node.node import BrokerNode
@@ -67,12 +67,13 @@ class HttpServer:
         loop_use: Callable[[], LoopUse],
         environment: Mapping[str, str],
     ) -> None:
-        """`environment` holds OpenTelemetry's own variables."""
+        """`environment` holds OpenTelemetry's own variables, and those of the Helm chart."""
         self._config = config
         self._runtime = runtime
         self._node = node
         self._names = frozenset(map(str.lower, config.sprawl_http_names))
         self._environment = environment if _wants_otel(environment) else {}
+        self._chart_defaults = environment.get("POD_DEFAULTS", "")
         self._services: Services | None = None
         self._logins: HttpLogins
         """Exists with the services. No request gets that far before."""
@@ -123,6 +124,10 @@ class HttpServer:
 
     def scrape_targets(self) -> HttpPage:
         return targets_page(self._node.image, self._config.sprawl_host)
+
+    def chart_pages(self) -> Pages:
+        page = HttpPage(200, "text/plain; charset=utf-8", self._chart_defaults.encode())
+        return {CHART_DEFAULTS_PAGE: lambda: page} if self._chart_defaults else {}
 
     def stop_pages(self, ready: Probe) -> Pages:
         """Returns the pages for a disruption budget and for `sprawl prepare-stop`."""

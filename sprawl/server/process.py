@@ -279,6 +279,7 @@ class _NodeProcess:
         )
         tls, runtime, where = http_server.read_certificate(), self._runtime, self._config.http
         own = {**console_pages(runtime.files), **status, "/metrics/targets": http_server.scrape_targets}
+        own.update(http_server.chart_pages())
         pages = with_prefix({**own, **http_server.stop_pages(self._ready)}, self._config.http_path_prefix)
         server = StatusServer(runtime.network, pages, http_server.front, tls, refuse_page=http_server.refuse_page)
         try:

@@ -27,6 +27,7 @@ from sprawl.config.members import members_of
 from sprawl.wire.sasl import Credentials
 from tests.deploy.test_packaging_files import entrypoint
 from tools.manifests import MANIFESTS, generated
+from tools.ports import free_ports
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 CHART = DEPLOY / "helm" / "sprawl"
@@ -104,8 +105,9 @@ def test_a_change_of_size_restarts_no_pod(tmp_path: Path, autoscales: bool) -> N
         ([0], [], []),
         ([3, 3, 3], [7, 5, 0], [True, True, True]),
         ([3, 5], [7, 0], [True, False]),
+        ([4, 4, 0], [7, 7], [False, False]),
     ],
-    ids=["restart", "all stop", "smaller", "raised again"],
+    ids=["restart", "all stop", "smaller", "raised again", "all stop later"],
 )
 def test_only_a_pod_beyond_the_size_leaves(sizes: list[int], codes: list[int], leaves: list[bool]) -> None:
     calls: list[bool] = []
@@ -114,14 +116,70 @@ def test_only_a_pod_beyond_the_size_leaves(sizes: list[int], codes: list[int], l
         calls.append("--leave" in flags)
         return codes[len(calls) - 1]
 
-    assert pod_program("stop").prepare(3, iter(sizes).__next__, prepare_stop, "900") == 0
+    assert pod_program("stop").prepare(3, iter(sizes).__next__, prepare_stop, 900, lambda: 60 * len(calls)) == 0
     assert calls == leaves
+
+
+@pytest.mark.parametrize(("lasting", "rounds"), [(60, 15), (20, 1)], ids=["not yet", "cannot tell"])
+def test_the_hook_uses_all_its_time_while_waiting_can_help(lasting: int, rounds: int) -> None:
+    calls: list[object] = []
+
+    def prepare_stop(*flags: str) -> int:
+        calls.append(flags)
+        return 7
+
+    assert pod_program("stop").prepare(0, lambda: 3, prepare_stop, 900, lambda: lasting * len(calls)) == 7
+    assert len(calls) == rounds
+
+
+def started_with(manifests: Manifests, volume: Path) -> dict[str, str]:
+    variables = pod_program().with_cluster_defaults(environment(manifests) | {"KAFKA_LOG_DIRS": str(volume)})
+    return {name: value for name, value in variables.items() if name != "POD_OTHER_DEFAULTS"}
+
+
+@pytest.mark.parametrize(
+    ("file", "choice"),
+    [("chart.defaults", "0.4"), ("node-1/chart.defaults", "0.4"), ("chart.defaults", "0.3"), ("node.sqlite", "0.3")],
+)
+def test_the_volume_decides_the_defaults_unless_the_values_do(tmp_path: Path, file: str, choice: str) -> None:
+    values: dict[str, Any] = {"users": SECURE["users"], "resources": {"requests": {"cpu": 2}}}
+    (tmp_path / "node-1").mkdir()
+    (tmp_path / file).write_text(choice)
+    undecided = render(tmp_path, **values)
+    assert started_with(undecided, tmp_path) == started_with(render(tmp_path, defaults=choice, **values), tmp_path)
+    started_with(render(tmp_path, defaults="0.4", **values), tmp_path)
+    assert started_with(undecided, tmp_path)["KAFKA_AUTHORIZER_CLASS_NAME"] == "StandardAuthorizer"
+
+
+@pytest.mark.parametrize(
+    ("answers", "choice"), [(["empty", None, None, "empty"], "0.4"), (["empty", None, "empty", "0.3"], "0.3")]
+)
+def test_an_empty_pod_waits_for_a_silent_one(answers: list[str | None], choice: str) -> None:
+    left = iter(answers)
+    assert pod_program("defaults").agreed_choice(["a", "b"], lambda _: next(left), set(), pause=0) == choice
+
+
+def test_one_question_tells_two_pods_that_both_are_empty() -> None:
+    program, address = pod_program("defaults"), ("127.0.0.1", free_ports(1))
+    with program.answering_empty(address) as askers:
+        assert (program.ask_pod(*address, "sprawl-1", "0.3"), askers) == ("empty", {"sprawl-1"})
+    assert program.ask_pod(*address, "sprawl-1", "0.3") is None
+
+
+def test_the_recovery_pod_has_volume_and_credentials_but_gets_no_clients(tmp_path: Path) -> None:
+    manifests = render(tmp_path, recoveryOf="sprawl-2", envFrom=[{"secretRef": {"name": "aws"}}])
+    pod, [node] = manifests["Pod", "sprawl-recovery"], pod_of(manifests)["spec"]["containers"]
+    [container] = pod["spec"]["containers"]
+    assert all(container[field] == node[field] for field in ("envFrom", "securityContext", "volumeMounts"))
+    assert pod["spec"]["volumes"][0]["persistentVolumeClaim"] == {"claimName": "data-sprawl-2"}
+    assert not manifests["Service", "sprawl"]["spec"]["selector"].items() <= pod["metadata"]["labels"].items()
 
 
 def test_a_pod_has_time_to_leave_but_a_hung_one_is_killed_soon(tmp_path: Path) -> None:
     pod = pod_of(render(tmp_path, leaveSeconds=2_000_000))["spec"]
     [node] = pod["containers"]
     assert [part["terminationGracePeriodSeconds"] for part in (pod, node["livenessProbe"])] == [2_000_060, 60]
+    assert node["lifecycle"]["preStop"]["exec"]["command"][-1] == "2000000"
     assert node["readinessProbe"]["httpGet"]["path"] == "/availablez"
 
 
@@ -163,6 +221,7 @@ def test_clients_go_direct_inside_and_use_one_address_outside(tmp_path: Path) ->
         ({"apply": {"file": {"topcs": {}}}}, "topcs"),
         ({"apply": {"file": {"topics": {"a": {"settings": {"flush.ms": 2**63 - 1}}}}}}, "flush.ms.*in quotes"),
         ({"settings": {"log.retention.ms": 2**63 - 1}}, "log.retention.ms.*in quotes"),
+        ({"recoveryOf": "other-2"}, "such as sprawl-2"),
         ({"authorizer": True}, "needs logins"),
         ({"nodesPerPod": 2, "autoscaling": {"enabled": True}}, "nodesPerPod=1"),
         ({"podOverlay": {"spec": {"containers": [{"tty": True}]}}}, "needs a name"),
@@ -179,13 +238,15 @@ def test_wrong_values_are_refused(tmp_path: Path, values: dict[str, Any], messag
         ({"requests": {"cpu": "500m"}}, 1),
         ({"requests": {"cpu": "3500m"}, "limits": {"memory": "8G"}}, 3),
         ({"requests": {"cpu": 8}}, 2),
+        ({"requests": {"cpu": 8}, "limits": {"memory": "8Gi"}}, 8),
         ({"requests": None, "limits": {"cpu": "4", "memory": 2**33}}, 4),
     ],
 )
 def test_a_pod_runs_a_node_for_each_core_that_has_memory(tmp_path: Path, resources: Any, nodes: int) -> None:
     manifests = render(tmp_path, defaults="0.4", resources=resources, serviceMonitor={"enabled": True})
     members = members_of(config_of(manifests), int(environment(manifests)["POD_NODES"]), "")
-    assert [member.id for member in members] == [1, 1001, 2001, 3001][:nodes]
+    assert [member.id for member in members] == list(range(1, 1000 * nodes, 1000))
+    assert ("limits.memory=8Gi" in environment(manifests).get("POD_IDLE_CORES", "")) == (nodes == 2)
     assert len(manifests["ServiceMonitor", "sprawl"]["spec"]["endpoints"]) == nodes
 
 
@@ -209,7 +270,7 @@ def test_the_tool_in_a_pod_logs_in_as_the_super_user(tmp_path: Path, settings: A
 
 def test_the_values_of_the_manual_close_the_cluster(tmp_path: Path) -> None:
     example = (DEPLOY.parent / "docs/packaging.md").read_text().partition("```yaml")[2].partition("```")[0]
-    config = config_of(render(tmp_path, **yaml.safe_load(example)))
+    config = config_of(render(tmp_path, defaults="0.4", **yaml.safe_load(example)))
     assert (config.exposed, config.any_node_listeners) == ((), {"OUTSIDE"})
     assert config.authorizer_class_name == "StandardAuthorizer"
 
@@ -235,7 +296,7 @@ def test_own_variables_and_settings_replace_those_of_the_chart(tmp_path: Path) -
 def test_values_that_an_earlier_release_lacks_may_be_missing(tmp_path: Path) -> None:
     """`helm upgrade --reuse-values` takes the defaults of the earlier chart."""
     added = "nodesPerPod defaults fullnameOverride imagePullSecrets listeners authorizer apply podOverlay"
-    missing: dict[str, Any] = dict.fromkeys([*added.split(), "stopWaitSeconds", "leaveSeconds"])
+    missing: dict[str, Any] = dict.fromkeys([*added.split(), "stopWaitSeconds", "leaveSeconds", "recoveryOf"])
     assert render(tmp_path, **SECURE, **missing) == render(tmp_path, **SECURE)
 
 

@@ -9,6 +9,7 @@ import base64
 import http.client
 import os
 import re
+import shutil
 import signal
 import ssl
 import threading
@@ -94,6 +95,8 @@ class RigPod:
 
     def live(self, network: PodNetwork, delay: float) -> None:
         """Returns when the pod is deleted. `delay`: seconds for pulling the image and attaching the volume."""
+        while not self._has_claims() and not self.deleted.wait(_TICK_SECONDS):
+            continue
         binding = {"metadata": {"name": self.name}, "target": {"name": self.machine}}
         self._api.request("POST", f"{self._path}/binding", binding)
         if not self.deleted.wait(delay):
@@ -107,6 +110,14 @@ class RigPod:
         self.deleted.wait()
         self.is_gone = True
         self._api.request("DELETE", self._path, {"gracePeriodSeconds": 0})
+
+    def _has_claims(self) -> bool:
+        """The scheduler places no pod whose claim is missing, or is being deleted."""
+        sources = filter(None, (volume.get("persistentVolumeClaim") for volume in self._spec["volumes"]))
+        claims = (
+            self._api.request("GET", f"{CORE}/persistentvolumeclaims/{source['claimName']}") for source in sources
+        )
+        return all(claim and "deletionTimestamp" not in claim["metadata"] for claim in claims)
 
     def _complete(self, spec: Manifest, address: str) -> bool:
         """Runs a container as often as the restart policy says. Returns True if it has succeeded."""
@@ -123,7 +134,7 @@ class RigPod:
             is_done = code == 0 and (self.deleted.is_set() or not is_main or policy != "Always")
             if is_main or code:
                 report(f"{self.name}: container {spec['name']} ended with {code}")
-            self.crashes += not is_done
+            self.crashes += not is_done and spec["command"][0] != "sleep"  # only SIGKILL ends it as process 1
             if is_done or policy == "Never":
                 return is_done
             self._set_status("Running" if is_main else "Pending", address)
@@ -203,7 +214,7 @@ class RigPod:
         match volume:
             case {"persistentVolumeClaim": {"claimName": claim}}:
                 directory = self._disks / claim
-                (directory / "lost+found").mkdir(parents=True, exist_ok=True)
+                self._bind(claim, directory)
             case {"secret": {"secretName": name}}:
                 files = self._secret(name)
             case {"configMap": {"name": name}}:
@@ -227,6 +238,15 @@ class RigPod:
         for name, content in files.items():
             (directory / name).write_bytes(content)
         return directory
+
+    def _bind(self, claim: str, directory: Path) -> None:
+        """Gives a claim that was deleted and created again an empty volume."""
+        manifest = self._api.request("GET", f"{CORE}/persistentvolumeclaims/{claim}")
+        bound = directory / "lost+found" / manifest["metadata"]["uid"]
+        if directory.exists() and not bound.exists():
+            shutil.rmtree(directory)
+            report(f"{self.name}: new volume")
+        bound.mkdir(parents=True, exist_ok=True)
 
     def _secret(self, name: str) -> dict[str, bytes]:
         encoded = self._api.request("GET", f"{CORE}/secrets/{name}")["data"]

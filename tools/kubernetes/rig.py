@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import time
 from collections import Counter
@@ -56,10 +57,33 @@ class KubernetesRig:
 
     def deploy(self, values: Manifest, version: str = CHECKOUT) -> None:
         """Installs or upgrades the release, and waits until all pods are current and ready."""
+        self.begin_upgrade(values, version)
+        self.settle()
+
+    def begin_upgrade(self, values: Manifest, version: str = CHECKOUT) -> None:
         report(f"helm upgrade to {version}: {json.dumps(values)}")
         flags = ["--install", "--values=-", f"--set-string=image.tag={version}"]
         execute("helm", "upgrade", RELEASE, self.image(version) / "chart", *flags, stdin=json.dumps(values))
+
+    def follow_manual(self, heading: str) -> None:
+        """Runs the commands of a section of docs/inside/containers.md, word for word."""
+        image = self.image(CHECKOUT)
+        page = (image / "source/docs/inside/containers.md").read_text()
+        section = page.split(f"\n## {heading}\n")[1].partition("\n## ")[0]
+        for line in re.findall(r"(?m)^    (\S.*)", section):
+            report(line)
+            match line.split():
+                case ["kubectl", "exec", pod, "--", *command]:
+                    report(self.run_in(pod, *command))
+                case _:
+                    execute("bash", "-o", "pipefail", "-c", line.replace("CHART", str(image / "chart")))
         self.settle()
+
+    def run_in(self, pod: str, *command: str) -> str:
+        """Stands for `kubectl exec`, which needs a real kubelet. Raises `RigError`."""
+        container = self.running[pod].container
+        assert container is not None, "the pod has started"
+        return container.run(command, 300)
 
     def settle(self) -> None:
         self.threads.wait_for("all pods to be current and ready", self._is_settled, LONGEST_STEP_SECONDS, pause=2)
@@ -73,9 +97,7 @@ class KubernetesRig:
 
     def admin(self, *words: str) -> Any:
         """Runs `sprawl-admin` in the first pod. Returns its JSON. Raises `RigError`."""
-        container = self.running[f"{RELEASE}-0"].container
-        assert container is not None, "the first pod has started"
-        return json.loads(container.run(["sprawl-admin", *words, "-b", "127.0.0.1:9092", "-o", "json"], 300))
+        return json.loads(self.run_in(f"{RELEASE}-0", "sprawl-admin", *words, "-b", "127.0.0.1:9092", "-o", "json"))
 
     def _is_settled(self) -> bool:
         if crashed := [pod.name for pod in list(self.pods.values()) if pod.crashes > 2]:

@@ -6,7 +6,7 @@ Copies are throttled, so that little data takes as long as a large volume: 60 MB
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.controller.brokers import RAMP
@@ -59,6 +59,27 @@ def drain_and_resize(rig: KubernetesRig, values: Manifest) -> None:
     resize(rig, values)
 
 
+def delete_two_pods(rig: KubernetesRig, _: Manifest) -> None:
+    execute("kubectl", "delete", "pod", f"{RELEASE}-1", f"{RELEASE}-2")
+    rig.settle()
+
+
+def grow_and_drain(rig: KubernetesRig, values: Manifest) -> None:
+    """Asks for the eviction while the new pods are empty. The hook has no time, so only the budget protects."""
+    rig.begin_upgrade({**values, "replicas": 3})
+    rig.threads.wait_for("the new pods", lambda: len(rig.running) == 3, 120)
+    rig.drain(rig.running[f"{RELEASE}-0"].machine)
+    rig.settle()
+
+
+def replace_volume(rig: KubernetesRig, _: Manifest) -> None:
+    rig.follow_manual("A machine with a local volume")
+
+
+def recover(rig: KubernetesRig, _: Manifest) -> None:
+    rig.follow_manual("A lost majority")
+
+
 @dataclass(frozen=True, slots=True)
 class ChartTrial:
     work: Callable[[KubernetesRig, Manifest], None]
@@ -67,17 +88,23 @@ class ChartTrial:
     has_local_disks: bool = False
     start_delay: float = 5
     first_version: str = CHECKOUT
+    values: Manifest = field(default_factory=dict)
+    has_outage: bool = False
+    """True if the work stops all pods. The producer then ends before it."""
 
     def run(self, rig: KubernetesRig, nodes_per_pod: int) -> WorkloadResult:
         """Raises `RigError`."""
         settings = {"sprawl.rebuild.bytes.per.second": _COPY_BYTES_PER_SECOND, "sprawl.weight.ramp.step.ms": 1000}
-        values = {"settings": settings, "nodesPerPod": nodes_per_pod}
+        values = {"settings": settings, "nodesPerPod": nodes_per_pod, **self.values}
         rig.image(CHECKOUT)
         rig.has_local_disks = self.has_local_disks
         rig.deploy(values, self.first_version)
-        rig.admin("topic", "create", TOPIC, f"--partitions={PARTITIONS}", "--replicas=3")
+        replicas = [] if values.get("replicas") == 1 else ["--replicas=3"]
+        rig.admin("topic", "create", TOPIC, f"--partitions={PARTITIONS}", *replicas)
         workload = RigWorkload(BOOTSTRAP, self.copy_seconds * _COPY_BYTES_PER_SECOND, rig.threads)
         rig.start_delay = self.start_delay
+        if self.has_outage:
+            workload.finish()
         self.work(rig, values)
         result = workload.finish()
         report(str(result))
@@ -94,6 +121,15 @@ TRIALS: Final = {
     "short": ChartTrial(drain_and_resize, copy_seconds=20, has_local_disks=True, start_delay=0),
     "drain": ChartTrial(drain_machines, start_delay=40),
     "local-disks": ChartTrial(drain_machines, has_local_disks=True),
+    "two-at-once": ChartTrial(delete_two_pods, copy_seconds=2, start_delay=20),
+    "growth": ChartTrial(
+        grow_and_drain,
+        copy_seconds=40,
+        has_local_disks=True,
+        values={"replicas": 1, "stopWaitSeconds": 1, "leaveSeconds": 1},
+    ),
+    "new-volume": ChartTrial(replace_volume, copy_seconds=10),
+    "lost-majority": ChartTrial(recover, copy_seconds=10, has_outage=True),
     "resize": ChartTrial(resize),
     "upgrade": ChartTrial(upgrade, first_version=_RELEASE_0_3_0),
 }

@@ -7,8 +7,7 @@ replicas: 3
 nodesPerPod: auto
 
 # "0.3" keeps what charts before 0.4 did, where no value says otherwise: routing `any`, no authorizer, one node in a pod.
-# Empty: Helm takes "0.4" for a new release, and keeps the defaults of an existing one. Argo CD and `helm template`
-# cannot see the cluster, and take "0.3": set "0.4" there for a new release.
+# Empty: a new cluster takes "0.4", and an existing one keeps its defaults. The pods store this choice on their volumes.
 defaults: ""
 
 # Name of the services and pods, if the chart is part of another. Empty: the release's name. It cannot change later.
@@ -80,10 +79,13 @@ zones:
 
 # Seconds that a stopping node has to hand over its partitions and to complete requests.
 drainSeconds: 40
-# Before that, a pod waits at most this long until the cluster can do without it.
+# Before that, a pod waits until the cluster can do without it, or moves its replicas away if `replicas` was lowered. It
+# has the longer of these two times for either. Then the pod stops, whatever the harm.
 stopWaitSeconds: 900
-# Time for moving all replicas of a pod that goes, after `replicas` was lowered. Then Kubernetes kills the pod.
 leaveSeconds: 21600
+
+# The name of a pod. Adds the pod RELEASE-recovery with its volume (docs/inside/containers.md#a-lost-majority).
+recoveryOf: ""
 
 # Further environment variables of the nodes, such as OTEL_EXPORTER_OTLP_ENDPOINT, and secrets or config maps with
 # variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the cloud tier.
@@ -108,6 +110,7 @@ storage:
   size: 20Gi
   className: ""
 
+# For a node on each core, raise the memory limit with the cores: 1Gi for each.
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 2Gi}

@@ -1,15 +1,23 @@
 {{- /* Decides what the values leave open. After `helm upgrade --reuse-values`, each value that 0.3.0 lacks is missing. */}}
 
-{{- /* The service remembers the defaults of a release. Without a cluster at hand, `lookup` returns not even an empty list. */}}
+{{- /*
+The defaults of a volume that has data, but no choice yet: charts up to 0.4 kept the choice in the service. All other
+pods decide at their start (kubernetes_defaults.py). Without a cluster at hand, `lookup` returns not even an empty list.
+*/}}
 {{- define "sprawl.defaults" -}}
+{{- include "sprawl.knownDefaults" . | default (lookup "v1" "Service" .Release.Namespace "" | empty | ternary "0.3" "0.4") }}
+{{- end }}
+
+{{- define "sprawl.knownDefaults" -}}
 {{- if .Values.defaults }}{{ .Values.defaults }}
 {{- else }}
-{{- $service := lookup "v1" "Service" .Release.Namespace (include "sprawl.name" .) }}
-{{- if $service }}{{ dig "metadata" "annotations" "sprawl/defaults" "0.3" $service }}
-{{- else if lookup "v1" "Service" .Release.Namespace "" }}0.4
-{{- else }}0.3
+{{- with lookup "v1" "Service" .Release.Namespace (include "sprawl.name" .) }}{{ dig "metadata" "annotations" "sprawl/defaults" "0.3" . }}{{ end }}
 {{- end }}
 {{- end }}
+
+{{- /* Renders the named `template` as if the values of `top` had these `defaults`. */}}
+{{- define "sprawl.withDefaults" -}}
+{{- include .template (dict "Release" .top.Release "Values" (set (omit .top.Values "defaults") "defaults" .defaults)) }}
 {{- end }}
 
 {{- /* The number of pods, which a stopped cluster keeps. Refuses a smaller number if the pods cannot leave safely. */}}
@@ -53,6 +61,11 @@
 {{- mulf (trimSuffix $unit (toString .)) (get $factors $unit | default 1) | int64 }}
 {{- end }}
 
+{{- define "sprawl.cores" -}}
+{{- $resources := .Values.resources | default dict }}
+{{- include "sprawl.quantity" (dig "requests" "cpu" (dig "limits" "cpu" 1 $resources) $resources) }}
+{{- end }}
+
 {{- define "sprawl.nodesPerPod" -}}
 {{- $nodes := .Values.nodesPerPod | default "auto" | toString }}
 {{- if ne $nodes "auto" }}
@@ -63,14 +76,28 @@
 {{- else if or .Values.autoscaling.enabled (eq (include "sprawl.defaults" .) "0.3") }}1
 {{- else }}
 {{- $resources := .Values.resources | default dict }}
-{{- $cores := include "sprawl.quantity" (dig "requests" "cpu" (dig "limits" "cpu" 1 $resources) $resources) }}
 {{- $bytes := include "sprawl.quantity" (dig "limits" "memory" "64Gi" $resources) }}
-{{- min $cores (div $bytes 1073741824) 64 | max 1 }}
+{{- min (include "sprawl.cores" .) (div $bytes 1073741824) 64 | max 1 }}
+{{- end }}
+{{- end }}
+
+{{- /* Says why `nodesPerPod: auto` leaves cores without a node; empty if it does not. */}}
+{{- define "sprawl.idleCores" -}}
+{{- $nodes := include "sprawl.nodesPerPod" . | int }}
+{{- $cores := include "sprawl.cores" . | int }}
+{{- if and (lt $nodes $cores) (eq (.Values.nodesPerPod | default "auto" | toString) "auto") -}}
+A pod has {{ $cores }} cores, but nodes for only {{ $nodes }}, because
+{{- if .Values.autoscaling.enabled }} autoscaling adds and removes single nodes. Request one core
+{{- else if eq (include "sprawl.defaults" .) "0.3" }} this cluster has the defaults of 0.3. Set nodesPerPod={{ min $cores 64 }}
+{{- else if eq $nodes 64 }} that is the limit. Use more pods
+{{- else }} each node needs 1Gi of memory. Set resources.limits.memory={{ min $cores 64 }}Gi
+{{- end }}
 {{- end }}
 {{- end }}
 
 {{- define "sprawl.httpPorts" -}}
-{{- range $node := until (include "sprawl.nodesPerPod" . | int) }}
+{{- $defaults := include "sprawl.knownDefaults" . | default "0.4" }}
+{{- range $node := until (include "sprawl.withDefaults" (dict "top" . "template" "sprawl.nodesPerPod" "defaults" $defaults) | int) }}
 - {name: http{{ if $node }}-{{ $node }}{{ end }}, port: {{ add 9644 $node }}}
 {{- end }}
 {{- end }}

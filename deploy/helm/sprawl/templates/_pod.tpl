@@ -5,7 +5,7 @@
 {{- $listeners := include "sprawl.listeners" . | fromYamlArray }}
 {{- $scheme := empty .Values.tls.existingSecret | ternary "HTTP" "HTTPS" }}
 {{- $stopSeconds := add .Values.drainSeconds 20 }}
-{{- $waitSeconds := .Values.stopWaitSeconds | default 900 | int }}
+{{- $waitSeconds := .Values.stopWaitSeconds | default 900 | max (.Values.leaveSeconds | default 21600) }}
 {{- $secrets := dict "tls" .Values.tls.existingSecret "users" .Values.users.existingSecret }}
 {{- range $listeners }}{{ $_ := set $secrets (print "tls-" .name) .tlsSecret }}{{ end }}
 metadata:
@@ -19,7 +19,7 @@ metadata:
     prometheus.io/port: "9644"
     prometheus.io/scheme: {{ lower $scheme }}
 spec:
-  terminationGracePeriodSeconds: {{ .Values.leaveSeconds | default 21600 | max $waitSeconds | add $stopSeconds }}
+  terminationGracePeriodSeconds: {{ add $waitSeconds $stopSeconds }}
   securityContext:
     runAsNonRoot: true
     runAsUser: 1000

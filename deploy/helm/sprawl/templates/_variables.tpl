@@ -1,11 +1,15 @@
-{{- /* The variables of the nodes, each once: `env` wins over `settings`, and `settings` over the chart's own. */}}
+{{- /* The variables of the nodes. A pod that finds other defaults than POD_DEFAULTS applies POD_OTHER_DEFAULTS. */}}
 {{- define "sprawl.variables" -}}
-{{- $variables := include "sprawl.ownVariables" . | fromYaml }}
-{{- range $key, $value := .Values.settings }}
-{{- $name := $key | replace "_" "__" | replace "." "_" | replace "-" "___" | upper }}
-{{- $_ := set $variables (print "KAFKA_" $name) (include "sprawl.value" (dict "key" $key "value" $value)) }}
+{{- $variables := include "sprawl.mergedVariables" . | fromJson }}
+{{- if not .Values.defaults }}
+{{- $defaults := eq (include "sprawl.defaults" .) "0.3" | ternary "0.4" "0.3" }}
+{{- $other := include "sprawl.withDefaults" (dict "top" . "template" "sprawl.mergedVariables" "defaults" $defaults) | fromJson }}
+{{- $changes := dict }}
+{{- range keys $variables $other }}
+{{- if ne (get $variables .) (get $other .) }}{{ $_ := set $changes . (get $other .) }}{{ end }}
 {{- end }}
-{{- range .Values.env }}{{ $_ := unset $variables .name }}{{ end }}
+{{- $_ := set $variables "POD_OTHER_DEFAULTS" (toJson $changes) }}
+{{- end }}
 {{- range $name, $value := $variables }}
 - {name: {{ $name }}, value: {{ quote $value }}}
 {{- end }}
@@ -14,11 +18,26 @@
 {{- end }}
 {{- end }}
 
+{{- /* Each variable once: `env` wins over `settings`, and `settings` over the chart's own. */}}
+{{- define "sprawl.mergedVariables" -}}
+{{- $variables := include "sprawl.ownVariables" . | fromYaml }}
+{{- range $key, $value := .Values.settings }}
+{{- $name := $key | replace "_" "__" | replace "." "_" | replace "-" "___" | upper }}
+{{- $_ := set $variables (print "KAFKA_" $name) (include "sprawl.value" (dict "key" $key "value" $value)) }}
+{{- end }}
+{{- range .Values.env }}{{ $_ := unset $variables .name }}{{ end }}
+{{- toJson $variables }}
+{{- end }}
+
 {{- /* No variable depends on `replicas`, or a change of size would restart all pods. kubernetes_pod.py adds the rest. */}}
 {{- define "sprawl.ownVariables" -}}
 {{- $pod := printf "$(POD_NAME).%s" (include "sprawl.podDomain" .) }}
 CLUSTER_ID: {{ include "sprawl.clusterId" . | quote }}
 POD_NODES: {{ include "sprawl.nodesPerPod" . | quote }}
+POD_DEFAULTS: {{ include "sprawl.defaults" . | quote }}
+{{- with include "sprawl.idleCores" . }}
+POD_IDLE_CORES: {{ quote . }}
+{{- end }}
 SPRAWL_HOST: $(POD_MACHINE)
 SPRAWL_PEER_HOST: {{ $pod }}
 SPRAWL_SHUTDOWN_TIMEOUT_MS: "{{ mul .Values.drainSeconds 1000 }}"
