@@ -19,6 +19,7 @@ from typing import Final, TypeVar, cast
 
 from sprawl import __version__
 from sprawl.runtime import Runtime
+from sprawl.runtime.resets import reset_connection
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.compiler import read_varint
 from sprawl_protocol.errors import ErrorCode, ProtocolError, UnansweredError
@@ -469,8 +470,9 @@ class _ClientProtocol(asyncio.BufferedProtocol):
             self.closed.set()
 
     def abort(self) -> None:
+        """A request that was given up must not arrive later: a late EndTxn would end the next transaction."""
         if self._transport is not None:
-            self._transport.abort()
+            reset_connection(self._transport)
 
     def _take(self, frame: memoryview) -> None:
         if not self._pending:

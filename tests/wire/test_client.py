@@ -190,6 +190,21 @@ async def test_a_late_answer_costs_the_connection() -> None:
         assert refused.value.not_done
 
 
+async def test_a_timeout_resets_the_connection_so_that_the_kernel_sends_nothing_later() -> None:
+    ended: asyncio.Future[Exception | None] = asyncio.get_running_loop().create_future()
+
+    class Silent(asyncio.Protocol):
+        def connection_lost(self, exc: Exception | None) -> None:
+            ended.set_result(exc)
+
+    client = KafkaClient(RealRuntime())
+    async with await asyncio.get_running_loop().create_server(Silent, "127.0.0.1", 0) as server:
+        host, port = server.sockets[0].getsockname()
+        with pytest.raises(TimedOutError):
+            await client.connect(host, port, lambda: client.request(ApiVersionsRequest(), 0, timeout=0.01))
+        assert isinstance(await ended, ConnectionResetError)
+
+
 async def test_a_short_timeout_counts_behind_a_long_one() -> None:
     broker = Broker()
     asked = asyncio.Event()

@@ -1,0 +1,19 @@
+"""Ends a connection so that its unsent bytes never arrive."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import struct
+from contextlib import suppress
+from typing import Final
+
+_NO_LINGER: Final = struct.pack("ii", 1, 0)
+
+
+def reset_connection(transport: asyncio.Transport) -> None:
+    """`abort` alone drops only the event loop's buffer. The kernel would go on sending its own, for minutes."""
+    if not transport.is_closing() and (connection := transport.get_extra_info("socket")) is not None:
+        with suppress(OSError):  # the other end has reset the connection already
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+    transport.abort()
