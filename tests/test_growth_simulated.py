@@ -10,6 +10,7 @@ from contextlib import suppress
 import pytest
 
 from sprawl.controller.wanted_replicas import all_wanted, fewest_replicas
+from sprawl.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
 from tests.test_lost_majority_simulated import is_ready, quorum_of, until
@@ -83,6 +84,25 @@ def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() 
         young.first.crash()
         young.names.remove(young.first.name)
         await young.until_more_is_acknowledged()
+        await young.check_records()
+
+    tell(story)
+
+
+def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
+    async def story(young: YoungCluster) -> None:
+        quorum, second = quorum_of(young.first), young.cluster.join()
+        second.start()
+        await until(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
+        second.kill()
+        await young.until_more_is_acknowledged()
+        second.start()
+        young.cluster.join().start()
+        await until(lambda: not GROWTH_MINIMA.read(quorum.image))
+        await young.until_more_is_acknowledged()
+        assert young.first.node is not None and young.first.node.services is not None
+        logs = [partition.log for partition in young.first.node.services.records.partitions]
+        assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
         await young.check_records()
 
     tell(story)

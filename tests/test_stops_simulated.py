@@ -88,6 +88,27 @@ def test_a_probe_that_ignores_the_backlog_is_caught() -> None:
         play(replace_all_disks, 3, [1, 2, 3])
 
 
+def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller() -> None:
+    async def deed(_: Operator, cluster: SimulatedCluster) -> None:
+        controller, *others = cluster.members.values()
+        for member in cluster.members.values():
+            await until(member, StopsFeature.may_stop)
+        answers = await asyncio.gather(*(ask(member, StopsFeature.request_stop) for member in others))
+        assert sorted(answer.verdict for answer in answers) == [StopVerdict.YES, StopVerdict.WAIT]
+        holder, waiting = others if answers[0].verdict is StopVerdict.YES else others[::-1]
+        await controller.stop()
+        controller.start()
+        await until(controller, StopsFeature.is_available)
+        await asyncio.sleep(2)
+        for question in (StopsFeature.may_stop, StopsFeature.request_stop):
+            assert f"broker {holder.node_id} stops first" in (await ask(waiting, question)).reason
+        await holder.stop()
+        holder.start()
+        await until(waiting, StopsFeature.request_stop)
+
+    play(deed, 3, [1, 2, 3])
+
+
 def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
     async def deed(_: Operator, cluster: SimulatedCluster) -> None:
         first, second, lost = cluster.members.values()

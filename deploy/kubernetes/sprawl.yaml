@@ -142,6 +142,8 @@ spec:
           value: PLAINTEXT://0.0.0.0:9092
         - name: KAFKA_LISTENER_SECURITY_PROTOCOL_MAP
           value: PLAINTEXT:PLAINTEXT
+        - name: POD_DEFAULTS
+          value: "0.3"
         - name: POD_NODES
           value: "1"
         - name: SPRAWL_HOST
@@ -162,7 +164,7 @@ spec:
               command:
               - python
               - /opt/sprawl/kubernetes_stop.py
-              - "900"
+              - "21600"
         livenessProbe:
           httpGet:
             path: /livez

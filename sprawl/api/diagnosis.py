@@ -19,6 +19,7 @@ from sprawl.contract.events import ClusterEvent
 from sprawl.contract.fields import Spec
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.controller.wanted_replicas import former_replicas_of
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
 from sprawl.metadata.image import EVENTS_TOPIC, FORMER_REPLICAS
 from sprawl.operations.alerts import alert_history, merged, silence_alert
 from sprawl.operations.doctor.checks import NOT_QUICK, diagnose
@@ -92,6 +93,8 @@ class DiagnosisRoutes(HttpRoutes):
                 settings[name] = {key: text_of(config.value_of(key)) or "" for key in BEARING}
                 if count := former_replicas_of(image, health.topic.id):
                     settings[name][FORMER_REPLICAS] = str(count)
+                if (copies := copies_needed(image, name, config.min_insync_replicas)) < config.min_insync_replicas:
+                    settings[name][GROWTH_MINIMUM] = str(copies)
         return settings
 
     @route("GET", "/v1/incidents")

@@ -20,7 +20,7 @@ CHART_DEFAULTS_PAGE: Final = "/defaultsz"
 
 
 class StopVerdict(IntEnum):
-    """The HTTP status of `/availablez`, `/stopz` and `/leavez`."""
+    """The HTTP status of `/availablez`, `/stopz`, `/grantz` and `/leavez`."""
 
     YES = 200
     UNKNOWN = 409
@@ -64,6 +64,10 @@ UNREACHABLE_BROKERS: Final = NodeCall[UnreachableBrokers, None](
 )
 DEPART: Final = NodeCall[DepartingBroker, None]("depart", answered_by=CONTROLLER, seconds=3, lane="depart")
 """Drains the host of a broker, and has its brokers unregistered after their stop."""
+GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
+    "grant-stop", answered_by=CONTROLLER, seconds=3, lane="depart"
+)
+"""Reserves the next stop for the host of a broker, or tells a reason to wait."""
 RELAY: Final = NodeCall[NoQuery, None]("relay")
 """Turns its connection into a relay."""
 COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")

@@ -24,6 +24,7 @@ from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig
 from sprawl.controller.wanted_replicas import former_replicas_of
 from sprawl.metadata.addresses import host_label, start_command
 from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM, copies_needed
 from sprawl.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, BrokerImage, ConfigKind, MetadataImage
 from sprawl.metadata.machines import machine_key
 from sprawl.metadata.mirrors import LINK, RETENTION
@@ -158,6 +159,15 @@ def describe_former_replicas(image: MetadataImage, topic: str) -> list[ConfigEnt
     text = "Number of replicas before the cluster was recovered or restored."
     entry = ConfigEntry(FORMER_REPLICAS, str(count), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
     return [entry] if count else []
+
+
+def describe_growth_minimum(settings: ClusterSettings, image: MetadataImage, topic: str) -> list[ConfigEntry]:
+    """Returns an entry while writes need fewer copies than `min.insync.replicas`. Requests must name it."""
+    configured = settings.topic(image, topic).min_insync_replicas
+    copies = copies_needed(image, topic, configured)
+    text = "Number of in-sync replicas that `acks=all` needs until the topic has grown."
+    entry = ConfigEntry(GROWTH_MINIMUM, str(copies), ConfigSource.DEFAULT, ConfigType.INT, text, True, False, ())
+    return [entry] if copies < configured else []
 
 
 def describe_machines(image: MetadataImage, keys: Container[str]) -> Iterator[ConfigEntry]:

@@ -17,6 +17,7 @@ from sprawl.controller.leadership import LeadershipRules, RulesOf, all_partition
 from sprawl.controller.slow_disks import stepped_aside
 from sprawl.controller.wanted_replicas import wanted_of
 from sprawl.metadata.capabilities import Capability, supports
+from sprawl.metadata.growth_minimum import copies_needed
 from sprawl.metadata.image import MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.metadata.records import NO_LEADER, MetadataRecord, PartitionChangeRecord
 from sprawl.metadata.settings import ClusterSettings
@@ -202,7 +203,7 @@ def leadership_rules(settings: ClusterSettings, image: MetadataImage) -> RulesOf
         if rules is None:  # asked for each of thousands of partitions
             config = settings.topic(image, topic.name)
             rules = known[topic.name] = LeadershipRules(
-                config.min_insync_replicas,
+                copies_needed(image, topic.name, config.min_insync_replicas),
                 config.unclean_leader_election_enable,
                 hosts if config.diskless_enable else None,
                 slow,

@@ -100,11 +100,12 @@ def changed(
     in_sync = tuple(filter(usable, partition.isr if isr is None else caught_up))
     move = move.settled(_among(in_sync, move.replicas), _active_without(rules.slow, active), rules.min_insync_replicas)
     in_sync = _among(in_sync, move.replicas)
-    eligible = _eligible(partition, rules, in_sync, move.replicas, without)
+    min_isr = rules.min_isr(move.original)  # as on the leader: a replica that is being added raises no demand
+    eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)
     ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
     leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
     if leader != NO_LEADER:
-        election = _clean_election(leader, in_sync, eligible, rules.min_isr(move.replicas))
+        election = _clean_election(leader, in_sync, eligible, min_isr)
     elif (rules.unclean_elections if unclean is None else unclean) and any(map(usable, move.replicas)):
         leader = next(filter(usable, move.replicas))
         election = _LeaderChoice(leader, (leader,), (), recovering=True)
@@ -194,12 +195,12 @@ def _add_move(record: PartitionChangeRecord, partition: PartitionImage, move: Mo
 
 def _eligible(
     partition: PartitionImage,
-    rules: LeadershipRules,
+    min_isr: int,
     in_sync: tuple[int, ...],
     members: tuple[int, ...],
     without: Collection[int],
 ) -> tuple[int, ...]:
-    if len(in_sync) >= rules.min_isr(members):
+    if len(in_sync) >= min_isr:
         return ()
     candidates = (*partition.eligible_leader_replicas, *partition.isr)
     return tuple(

@@ -2,7 +2,7 @@
 
 `ReplicaDemand.harm` and `keeps_majority` are the rule. The doctor applies them to the facts that a client can read.
 `StopJudge` applies them to a node's own image, for the stop hook and the readiness probe. So both work beside a
-controller of an earlier version.
+controller of an earlier version. The controller asks it again before it grants a stop (`stop_grants.py`).
 
 A *host* is the set of brokers that share an address, and therefore stop together: a machine, or a pod.
 """
@@ -10,19 +10,23 @@ A *host* is the set of brokers that share an address, and therefore stop togethe
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Generator, Mapping, Set
+from collections.abc import Callable, Generator, Iterable, Mapping, Set
 from enum import IntEnum
 from typing import Final, NamedTuple
 
+from sprawl.controller.brokers import RAMP, weight_of
 from sprawl.controller.leadership import RulesOf, all_partitions
 from sprawl.controller.voter_changes import next_voters
 from sprawl.metadata.addresses import host_label, peer_address
-from sprawl.metadata.image import MetadataImage, Move
+from sprawl.metadata.image import ConfigKind, MetadataImage, Move, TopicImage
 from sprawl.metadata.voters import ReplicaKey, Voters
 from sprawl_protocol.primitives import NO_ID
 
 _LOOPBACK: Final = ("127.0.0.1", "::1", "localhost")
 _PARTITIONS_A_TURN: Final = 128
+_BUDGET_HOLDERS: Final = 2
+"""Hosts that are unavailable while a growing partition has one copy. A disruption budget then forbids all evictions.
+One host is too few, because it may have such a copy itself, and the only unavailable pod may be evicted."""
 
 
 class StopHarm(IntEnum):
@@ -75,9 +79,15 @@ class ReplicaCensus:
         """Partitions that the host's stop harms even with all replicas in sync."""
         self.awaiting: Counter[frozenset[int]] = Counter()
         """Partitions that depend on another host until this host has caught up."""
+        self.only_copies: Counter[frozenset[int]] = Counter()
+        """Partitions that grow to further hosts, and are in sync on this host alone."""
+        self._homes = [broker for broker in sorted(image.brokers) if weight_of(image, broker) > 0]
+        self._joining = [broker for broker in self._homes if RAMP in image.config(ConfigKind.BROKER, str(broker))]
 
-    def count(self, rules_of: RulesOf) -> Generator[None, None, ReplicaCensus]:
-        """Yields between turns."""
+    def count(
+        self, rules_of: RulesOf, wanted_replicas: Callable[[TopicImage], int] | None
+    ) -> Generator[None, None, ReplicaCensus]:
+        """Yields between turns. `wanted_replicas` is None if automatic moves are turned off."""
         for number, (topic, partition) in enumerate(all_partitions(self.image), 1):
             move, rules = Move.of(partition), rules_of(topic)
             width = 0 if topic.is_own else len(move.target)
@@ -85,15 +95,34 @@ class ReplicaCensus:
                 self.held[broker] += 1
                 self.widest[broker] = max(self.widest[broker], width)
             if rules.diskless_hosts is None:
+                if wanted_replicas is not None and (coming := self._coming(move, wanted_replicas(topic))):
+                    move = move.to((*move.target, *coming))
                 self._add(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
             if number % _PARTITIONS_A_TURN == 0:
                 yield
         return self
 
+    def _coming(self, move: Move, wanted: int) -> list[int]:
+        """Returns a broker for each host that healing will add to a partition. It moves only a few at a time."""
+        missing, homes = wanted - len(move.target), self._homes
+        if missing <= 0 and not self._joining:
+            return []
+        taken = self._hosts_among(move.target)
+        if missing <= 0:  # replicas that share a host are spread when another machine joins
+            missing, homes = len(move.target) - len(taken), self._joining
+        free = {self.hosts[broker]: broker for broker in homes if self.hosts[broker] not in taken}
+        return list(free.values())[:missing]
+
+    def _hosts_among(self, brokers: Iterable[int]) -> set[frozenset[int]]:
+        return {self.hosts.get(broker) or frozenset({broker}) for broker in brokers}
+
     def _add(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
         at_present, at_best = ReplicaDemand(in_sync, needed), ReplicaDemand(frozenset(move.replicas), needed)
+        holders = self._hosts_among(in_sync)
+        if len(holders) == 1 and len(self._hosts_among(move.target)) > len(self._hosts_among(move.original)):
+            self.only_copies.update(holders)
         needed_hosts = set()
-        for host in {self.hosts[broker] for broker in in_sync}:
+        for host in holders:
             if harm := at_present.harm(host):
                 if harm > at_best.harm(host):
                     needed_hosts.add(host)
@@ -114,6 +143,7 @@ class StopJudge:
     def __init__(self, census: ReplicaCensus, voters: Voters, controller: int, most_voters: int) -> None:
         image = self._image = census.image
         self._census = census
+        self._running = {census.hosts[broker] for broker in census.active}
         self._voters = frozenset(voters.ids)
         self._voting = frozenset(
             broker for broker in census.active if ReplicaKey(broker, image.only_directory(broker)) in voters
@@ -132,6 +162,8 @@ class StopJudge:
     def stop_obstacle(self, broker: int) -> str:
         """Leaves out harm that waiting cannot prevent. `lasting_harm` names that."""
         host = self._census.hosts[broker]
+        if count := self._census.only_copies[host]:
+            return f"this machine has the only copy of {_partitions(count)}, until other machines have theirs"
         if count := self._census.depending[host]:
             return f"{_partitions(count)} would stop, because other replicas are down or behind"
         if self._majority_depends_on(host):
@@ -148,8 +180,7 @@ class StopJudge:
 
     def availability_obstacle(self, broker: int) -> str:
         """If all hosts are behind, the oldest counts as available, so that a load balancer still reaches one."""
-        hosts, active = self._census.hosts, self._census.active
-        running = {hosts[other] for other in active}
+        hosts, running = self._census.hosts, self._running
         reason = self._backlog(hosts[broker])
         if reason and running and all(map(self._backlog, running)):
             oldest = min(running, key=lambda host: max(self._image.brokers[member].epoch for member in host))
@@ -177,6 +208,9 @@ class StopJudge:
         """Returns the work that the host must finish before other hosts may stop."""
         if count := self._census.awaiting[host]:
             return f"catching up in {_partitions(count)}; other machines must keep running"
+        count = self._census.only_copies.total() - self._census.only_copies[host]
+        if count and sum(min(other) > min(host) for other in self._running) < _BUDGET_HOLDERS:
+            return f"another machine has the only copy of {_partitions(count)}, and must keep running while they grow"
         lacks_vote = host & (self._voters - self._voting) or (self._voters_will_change and not host & self._voting)
         if lacks_vote and any(map(self._majority_depends_on, set(self._census.hosts.values()) - {host})):
             return "joining the voters; other machines must keep running"

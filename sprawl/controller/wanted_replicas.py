@@ -5,7 +5,7 @@ A note ends when its topic has the wanted number, can no longer be undeleted, or
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final
@@ -66,6 +66,12 @@ def wanted_of(image: MetadataImage, topic_id: UUID) -> Iterator[WantedReplicas]:
     for shortage in Shortage:
         if count := shortage.notes.get(image, topic_id):
             yield WantedReplicas(topic_id, count, shortage)
+
+
+def wanted_count(image: MetadataImage, topic: TopicImage, own_replicas: Callable[[str], int]) -> int:
+    """Returns the number of replicas to which a topic grows as machines join; 0 if it does not."""
+    counts = [wanted.count for wanted in wanted_of(image, topic.id)]
+    return max([*counts, own_replicas(topic.name) if topic.is_own else 0])
 
 
 def former_replicas_of(image: MetadataImage, topic_id: UUID) -> int:

@@ -24,6 +24,7 @@ from sprawl.controller.config_descriptions import (
     describe_fenced_broker,
     describe_former_replicas,
     describe_group,
+    describe_growth_minimum,
     describe_machines,
 )
 from sprawl.controller.controller import Controller
@@ -31,6 +32,7 @@ from sprawl.controller.topic_changes import check_topic_name
 from sprawl.handlers import loggers
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import ActiveController, NamedBrokers
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.metadata.image import CLUSTER_WIDE, FORMER_REPLICAS, ConfigKind, MetadataImage
 from sprawl.metadata.settings import ClusterSettings
 from sprawl.runtime.turns import in_turns
@@ -129,6 +131,8 @@ class ConfigHandlers(ApiHandlers):
             entries = [*entries, *describe_machines(self._image(), frozenset(keys))]
         if keys and kind is ConfigKind.TOPIC and FORMER_REPLICAS in keys:
             entries = [*entries, *describe_former_replicas(self._image(), resource.resource_name)]
+        if keys and kind is ConfigKind.TOPIC and GROWTH_MINIMUM in keys:
+            entries = [*entries, *describe_growth_minimum(self._settings, self._image(), resource.resource_name)]
         answer.configs = [_result_of(entry, request) for entry in entries if not keys or entry.name in keys]
         return answer
 

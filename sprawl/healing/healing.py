@@ -10,7 +10,8 @@ Pure: an image and `now` (seconds) in, actions with their reasons out. `healing_
 - Replicas that share a machine or a rack without need are spread whenever a node joins or returns, and by each new
   controller. They were placed while other machines were missing, or had stepped aside for a slow disk.
 - Internal topics get as many replicas as there are nodes for, and two of three must be in sync.
-- Topics that wait for more replicas get them as nodes join (`controller/wanted_replicas.py`).
+- Topics that wait for more replicas get them as nodes join (`controller/wanted_replicas.py`). Their writes need
+  no further copy until they have a replica to spare (`metadata/growth_minimum.py`).
 
 Nothing else moves replicas, so manual placements stay until then. Only a few partitions move at a time. The ring
 chooses the target nodes (`placement/dht.py`). If their disks are full or slow, other nodes get the replicas.
@@ -32,8 +33,18 @@ from sprawl.controller.leadership import all_partitions
 from sprawl.controller.slow_disks import stepped_aside
 from sprawl.controller.survivors import recovered_nodes
 from sprawl.controller.topic_changes import placeable
-from sprawl.controller.wanted_replicas import NOTES_AT_ONCE, Shortage, WantedReplicas, all_wanted, machine_of
+from sprawl.controller.wanted_replicas import (
+    NOTES_AT_ONCE,
+    Shortage,
+    WantedReplicas,
+    all_wanted,
+    fewest_replicas,
+    machine_of,
+    wanted_count,
+    wanted_of,
+)
 from sprawl.internal_topics.replication import MIN_IN_SYNC, OWN_REPLICAS, best_homes, fit_replicas, min_in_sync
+from sprawl.metadata.growth_minimum import GROWTH_MINIMA, GrowthMinimum, own_min_in_sync
 from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind, MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.records import NO_LEADER
@@ -78,7 +89,14 @@ class EndGrowth:
     notes: tuple[WantedReplicas, ...]
 
 
-HealingAction = MovePartition | SetRamp | SetMinInSync | EndGrowth
+@dataclass(frozen=True, slots=True)
+class SetGrowthMinima:
+    """Notes the copies that writes need while these topics grow. None ends a note."""
+
+    minima: Mapping[UUID, GrowthMinimum | None]
+
+
+HealingAction = MovePartition | SetRamp | SetMinInSync | EndGrowth | SetGrowthMinima
 
 
 class Healing:
@@ -123,7 +141,36 @@ class Healing:
         if over := tuple(islice((wanted for wanted in all_wanted(image) if wanted.is_over(image)), NOTES_AT_ONCE)):
             self._settled = None
             actions.append(EndGrowth(over))
+        ended = dict.fromkeys(islice(self._outgrown_minima(image), NOTES_AT_ONCE))
+        if minima := ended | dict(self._minima_before(image, actions)):
+            self._settled = None
+            actions.insert(0, SetGrowthMinima(minima))
         return actions
+
+    def _minima_before(
+        self, image: MetadataImage, actions: Iterable[HealingAction]
+    ) -> Iterator[tuple[UUID, GrowthMinimum]]:
+        """Yields a note for each topic whose writes would depend on a replica that these actions add."""
+        for move in (action for action in actions if isinstance(action, MovePartition)):
+            topic, replicas = image.topics[move.reassignment.topic], len(move.reassignment.target or ())
+            is_new = replicas > len(move.before) and GROWTH_MINIMA.get(image, topic.id) is None
+            if is_new and self._waits_for_spare(image, topic, replicas):
+                yield topic.id, GrowthMinimum(len(move.before), own_min_in_sync(image, topic.name))
+
+    def _outgrown_minima(self, image: MetadataImage) -> Iterator[UUID]:
+        for topic_id in GROWTH_MINIMA.read(image):
+            if (topic := image.topics_by_id.get(topic_id)) is None:
+                if not any(wanted_of(image, topic_id)):  # it can no longer be undeleted
+                    yield topic_id
+            elif not self._waits_for_spare(image, topic, fewest_replicas(topic)):
+                yield topic_id
+
+    def _waits_for_spare(self, image: MetadataImage, topic: TopicImage, replicas: int) -> bool:
+        needed = int(own_min_in_sync(image, topic.name) or self._default_min_in_sync(image))
+        return replicas <= needed and replicas < wanted_count(image, topic, self._own_replicas)
+
+    def _default_min_in_sync(self, image: MetadataImage) -> int:
+        return int(image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC, self._min_in_sync))
 
     def _placement(self, image: MetadataImage, now: float, full: Collection[int]) -> list[HealingAction]:
         self._note_away(image, now)
@@ -175,8 +222,7 @@ class Healing:
         self._away = {node_id: self._away.get(node_id, now) for node_id in fenced}
 
     def _own_settings(self, image: MetadataImage) -> Iterator[SetMinInSync]:
-        configured = image.config(ConfigKind.BROKER, CLUSTER_WIDE).get(MIN_IN_SYNC)
-        default = self._min_in_sync if configured is None else int(configured)
+        default = self._default_min_in_sync(image)
         for topic in image.topics.values():
             if topic.is_own:
                 present = text_of(topic_settings(image, topic.name).min_insync_replicas)

@@ -17,9 +17,18 @@ from sprawl.controller.brokers import RAMP
 from sprawl.controller.controller import Controller
 from sprawl.controller.wanted_replicas import wanted_of
 from sprawl.events.event_log import EventLog
-from sprawl.healing.healing import EndGrowth, Healing, HealingAction, MovePartition, SetMinInSync, SetRamp
+from sprawl.healing.healing import (
+    EndGrowth,
+    Healing,
+    HealingAction,
+    MovePartition,
+    SetGrowthMinima,
+    SetMinInSync,
+    SetRamp,
+)
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.replication import MIN_IN_SYNC
+from sprawl.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.runtime import Runtime
 from sprawl.wire.client import ClientError
@@ -115,6 +124,8 @@ class HealingService:
                     await self._quorum.propose(
                         [note.end() for note in action.notes if note in wanted_of(image, note.topic_id)]
                     )
+                case SetGrowthMinima():
+                    await self._quorum.propose([GROWTH_MINIMA.put(*note) for note in action.minima.items()])
                 case SetMinInSync():
                     await self._controller.set_config(ConfigKind.TOPIC, action.topic, MIN_IN_SYNC, action.value)
                     log.info("%s: min.insync.replicas set to %s", action.topic, action.value or "the broker's default")

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Final
 
+from sprawl.config.broker import BrokerConfig
 from sprawl.metadata.image import Move as Copying
 from sprawl.metadata.image import TopicImage
 from sprawl.placement.dht import Candidate, ReplicaMove
@@ -24,6 +25,16 @@ OWN_REPLICAS: Final = 3
 MIN_IN_SYNC: Final = "min.insync.replicas"
 _WIDE: Final = 3
 _OF_WIDE: Final = "2"
+
+
+def own_replicas(config: BrokerConfig, topic: str) -> int:
+    """Returns the number of replicas that an internal topic gets if there are enough nodes."""
+    configured = {
+        "__consumer_offsets": config.offsets_topic_replication_factor,
+        "__transaction_state": config.transaction_state_log_replication_factor,
+        "__share_group_state": config.share_coordinator_state_topic_replication_factor,
+    }
+    return configured.get(topic, OWN_REPLICAS)
 
 
 def fit_replicas(

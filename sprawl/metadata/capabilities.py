@@ -33,6 +33,7 @@ class Capability(Enum):
     TABLE_ERASURE = "0.4.0", "sprawl.table.erasure", 1, "would ignore sprawl.table.erase.lag.ms"
     MAX_DELAY = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.max.delay.ms"
     TRAFFIC_DROPS = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.traffic.drop.level"
+    STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without a grant"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

@@ -16,6 +16,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError, attribute
 from sprawl.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.metadata.cluster_state import is_protected
+from sprawl.metadata.growth_minimum import copies_needed
 from sprawl.metadata.image import (
     CLUSTER_WIDE,
     INTERNAL_TOPICS,
@@ -96,6 +97,8 @@ class ClusterSettings:
     def log_config(self, image: MetadataImage, topic: str) -> TopicConfig:
         """Returns the settings that a topic's logs obey. Internal topics ignore some of theirs."""
         config = obeyed(topic, self.topic(image, topic))
+        if (copies := copies_needed(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
+            config = replace(config, min_insync_replicas=copies)
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
             segment_bytes = min(config.segment_bytes, _COPIED_SEGMENT_BYTES)
             return replace(config, sprawl_durability=Durability.STORE, segment_bytes=segment_bytes)

@@ -16,7 +16,6 @@ from sprawl.contract.balancer import (
 )
 from sprawl.contract.topics import GROW_TOPICS
 from sprawl.groups.consumer_lag import ConsumerLag
-from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.healing.growth_orders import GrowthOrders
 from sprawl.healing.healing import Healing
 from sprawl.healing.healing_service import HealingService
@@ -27,15 +26,13 @@ from sprawl.intelligence.load.meter import SPAN_SECONDS
 from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.intelligence.scaling.service import ScalingService
 from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.internal_topics.replication import OWN_REPLICAS
+from sprawl.internal_topics.replication import own_replicas
 from sprawl.metadata.addresses import host_label
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.partitions.manager import PartitionManager
-from sprawl.share.settings import TOPIC as SHARE_STATE_TOPIC
-from sprawl.transactions.coordinator import TOPIC as TRANSACTIONS_TOPIC
 
 
 class BalancerFeature(NodeFeature):
@@ -76,18 +73,13 @@ class BalancerFeature(NodeFeature):
 
     def _new_healing(self) -> Healing:
         config = self._config
-        own_replicas = {
-            OFFSETS_TOPIC: config.offsets_topic_replication_factor,
-            TRANSACTIONS_TOPIC: config.transaction_state_log_replication_factor,
-            SHARE_STATE_TOPIC: config.share_coordinator_state_topic_replication_factor,
-        }
         return Healing(
             host_label,
             grace=config.sprawl_rebuild_grace_ms / 1000,
             step=config.sprawl_weight_ramp_step_ms / 1000,
             at_once=config.sprawl_rebuild_partitions_max,
             weight=config.sprawl_weight,
-            own_replicas=lambda topic: own_replicas.get(topic, OWN_REPLICAS),
+            own_replicas=lambda topic: own_replicas(config, topic),
             min_in_sync=config.min_insync_replicas,
         )
 

@@ -1,6 +1,6 @@
 """Tells probes and `sprawl prepare-stop` whether this node's host may stop, and lets the host leave for good.
 
-`controller/stops.py` and `controller/departures.py` decide. Nothing is computed until a probe asks or a broker departs.
+`stops.py`, `stop_grants.py` and `departures.py` of the controller decide. Nothing is computed until a probe asks.
 """
 
 from __future__ import annotations
@@ -9,12 +9,17 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
+from functools import partial
 from typing import Any, Final
 
-from sprawl.contract.nodes import DEPART, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
+from sprawl.contract.nodes import DEPART, GRANT_STOP, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
 from sprawl.controller import departures
 from sprawl.controller.elections import leadership_rules
-from sprawl.controller.stops import ReplicaCensus, StopJudge
+from sprawl.controller.stop_grants import GRANTS, StopGrants, grant_obstacle
+from sprawl.controller.stops import ReplicaCensus, StopJudge, hosts_of
+from sprawl.controller.wanted_replicas import wanted_count
+from sprawl.internal_topics.replication import own_replicas
+from sprawl.metadata.capabilities import Capability, brokers_without
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
@@ -44,13 +49,20 @@ class StopsFeature(NodeFeature):
         self._counted: ReplicaCensus | None = None
         self._announced_at = node.runtime.clock.monotonic()
         metadata.calls.serve(DEPART, self._begin_departure)
+        self._requesting = asyncio.Lock()
+        self._requested_at = -_STEP_SECONDS
+        self._grant_answer = StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
+        self._granting = asyncio.Lock()
+        """Lets each decision about a grant read the result of the one before."""
+        self._grants = StopGrants(epoch=-1, now=0)
+        metadata.calls.serve(GRANT_STOP, self._grant_stop)
 
     async def start(self) -> None:
         if self._node.runtime.files.exists(self._leave_file):
             self._node.runtime.files.remove(self._leave_file)
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {"departures": self._end_departures()}
+        return {"departures": self._end_departures(), "stop grants": self._end_grants()}
 
     async def is_available(self) -> StopAnswer:
         census = await self._census()
@@ -59,9 +71,21 @@ class StopsFeature(NodeFeature):
         return _answer(self._judge(census).availability_obstacle(self._id))
 
     async def may_stop(self) -> StopAnswer:
+        """Only asks, and reserves nothing."""
         census = await self._census()
+        answer = self._own_answer(census)
+        if answer.verdict is StopVerdict.YES and self._has_grants:
+            return _answer(grant_obstacle(census.image, census.hosts[self._id]), answer.reason)
+        return answer
+
+    async def request_stop(self) -> StopAnswer:
+        """After a "yes", no other host gets one until this host has started again, or its time is over."""
+        return await self._with_grant(self._own_answer(await self._census()))
+
+    def _own_answer(self, census: ReplicaCensus) -> StopAnswer:
         if not self._is_current(census):
-            is_hopeless = (self._lifecycle.seconds_without_controller or 0) > _ELECTION_SECONDS
+            has_only_copy = any(self._id in host for host in census.only_copies)
+            is_hopeless = (self._lifecycle.seconds_without_controller or 0) > _ELECTION_SECONDS and not has_only_copy
             return StopAnswer(StopVerdict.UNKNOWN if is_hopeless else StopVerdict.WAIT, _NO_CONTROLLER)
         judge = self._judge(census)
         return _answer(judge.stop_obstacle(self._id), judge.lasting_harm(self._id))
@@ -83,7 +107,29 @@ class StopsFeature(NodeFeature):
             self._announced_at = runtime.clock.monotonic()
         if runtime.clock.monotonic() - self._announced_at < _ANNOUNCE_SECONDS:
             return StopAnswer(StopVerdict.WAIT, "the drain has begun")
-        return _answer(self._judge(census).departure_obstacle(self._id, departures.departing(census.image)))
+        answer = _answer(self._judge(census).departure_obstacle(self._id, departures.departing(census.image)))
+        return await self._with_grant(answer)
+
+    async def _with_grant(self, answer: StopAnswer) -> StopAnswer:
+        """Asks the controller at most once in a step, because callers have no login, and each grant is written."""
+        if answer.verdict is not StopVerdict.YES or not self._has_grants:
+            return answer
+        async with self._requesting:
+            now = self._node.runtime.clock.monotonic()
+            if now - self._requested_at >= _STEP_SECONDS:
+                controller, query = self._node.quorum.leader_id, DepartingBroker(self._id)
+                try:
+                    self._grant_answer = await self._metadata.calls.ask_node(controller, GRANT_STOP, query)
+                except (ApiError, ClientError) as problem:
+                    self._grant_answer = _answer(f"the controller has not granted the stop: {problem}")
+                self._requested_at = now
+            return answer if self._grant_answer.verdict is StopVerdict.YES else self._grant_answer
+
+    @property
+    def _has_grants(self) -> bool:
+        """A lone host needs no grant, and must also stop when its disk takes no metadata."""
+        image = self._node.image()
+        return len(set(hosts_of(image).values())) > 1 and not brokers_without(image, Capability.STOP_GRANTS)
 
     def _is_current(self, census: ReplicaCensus) -> bool:
         return self._id in census.hosts and self._lifecycle.surely_active
@@ -98,10 +144,50 @@ class StopsFeature(NodeFeature):
             image = self._node.image()
             if self._counted is None or self._counted.image is not image:
                 rules = leadership_rules(self._node.settings, image)
-                self._counted = await finish_in_turns(ReplicaCensus(image).count(rules))
+                config = self._node.config
+                wanted = partial(wanted_count, image, own_replicas=partial(own_replicas, config))
+                counting = ReplicaCensus(image).count(rules, wanted if config.sprawl_rebuild_partitions_max else None)
+                self._counted = await finish_in_turns(counting)
             return self._counted
 
     # -- on the controller ------------------------------------------------------------------------------------------
+
+    async def _grant_stop(self, requester: Requester, query: DepartingBroker) -> StopAnswer:
+        """Judges the stop again, because the asking node may not know yet that the last holder is down."""
+        check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)
+        async with self._granting:
+            grants = self._grants_of_term()
+            await self._node.quorum.propose([])  # a caller that hung up may have left its grant uncommitted
+            census = await self._census()
+            if grants is not self._grants_of_term() or query.broker not in census.hosts:
+                return _answer(_NO_CONTROLLER)
+            if obstacle := self._judge(census).stop_obstacle(query.broker):
+                return _answer(obstacle)
+            now = self._node.runtime.clock.monotonic()
+            obstacle, records = grants.request(census.image, census.hosts[query.broker], now)
+            if records:
+                await self._node.quorum.propose(records)
+            return _answer(obstacle)
+
+    def _grants_of_term(self) -> StopGrants:
+        """Raises `ApiError` unless this node is the controller."""
+        quorum = self._node.quorum
+        quorum.check_in_charge()
+        if self._grants.epoch != quorum.epoch:
+            self._grants = StopGrants(quorum.epoch, self._node.runtime.clock.monotonic())
+        return self._grants
+
+    async def _end_grants(self) -> None:
+        quorum, clock = self._node.quorum, self._node.runtime.clock
+        while True:
+            await quorum.until(lambda image: bool(GRANTS.read(image)))
+            await sleep(_STEP_SECONDS)
+            try:
+                async with self._granting:
+                    if quorum.in_charge and (records := self._grants_of_term().end(quorum.proposed, clock.monotonic())):
+                        await quorum.propose(records)
+            except ApiError as problem:
+                log.warning("a granted stop has not been ended, retrying: %s", problem)
 
     async def _begin_departure(self, requester: Requester, query: DepartingBroker) -> None:
         check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.deleted_topics import find_kept
+from sprawl.metadata.growth_minimum import changed_minima
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.partitions.fetcher import ReplicaFetchers
@@ -309,6 +310,8 @@ class PartitionManager:
             ConfigKind.BROKER
         )
         changed = image.topics.keys() if settings_changed else image.changed_topics(before)
+        if grown := changed_minima(before, image):
+            changed = dict.fromkeys([*changed, *grown]).keys()
         for name in changed:
             former = None if before is None else before.topics.get(name)
             present = image.topics.get(name)
@@ -319,7 +322,7 @@ class PartitionManager:
         for topic in topics:
             self._deleted.pop(topic.id, None)  # it may have been undeleted
         diskless = {each.name for each in topics if self._config_of(image, each.name).diskless_enable}
-        known = None if settings_changed else before
+        known = None if settings_changed or grown else before
         partitions = (
             (each, partition)
             for each in topics

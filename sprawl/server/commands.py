@@ -349,6 +349,7 @@ def prepare_stop(
 ) -> None:
     """Wait until this machine or pod may stop. Exit code 0: it may; 7: not yet, or unknown; 5: no answer.
 
+    The controller grants the stop to one machine at a time: stop it within a minute.
     Needs no login. Harm that waiting cannot prevent, as to a topic with one replica, is only named.
 
     Example: `sprawl prepare-stop --wait 600`

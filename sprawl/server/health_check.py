@@ -13,6 +13,7 @@ import sys
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
+from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
@@ -56,7 +57,7 @@ def prepare_departure(address: str, seconds: float, directories: Sequence[str]) 
         return prepare_stop(address, seconds, "/leavez")
 
 
-def prepare_stop(address: str, seconds: float, path: str = "/stopz") -> int:
+def prepare_stop(address: str, seconds: float, path: str = "/grantz") -> int:
     """Waits until the node's machine may stop, and prints each new reason to wait. Returns the exit code."""
     try:
         host, port, encrypted = _parsed(address)
@@ -73,6 +74,9 @@ def prepare_stop(address: str, seconds: float, path: str = "/stopz") -> int:
                 return _no_answer(address, problem)
         else:
             answered_at = time.monotonic()
+            if code == HTTPStatus.NOT_FOUND and path == "/grantz":  # a node of 0.4.0
+                path = "/stopz"
+                continue
             if code == StopVerdict.YES:
                 print(f"{address}: may stop{words.removeprefix('ok')}")  # noqa: T201 - the command's answer
                 return 0

@@ -143,6 +143,7 @@ class HttpServer:
         return {
             "/availablez": partial(page, StopsFeature.is_available, StopVerdict.WAIT),
             "/stopz": partial(page, StopsFeature.may_stop, StopVerdict.UNKNOWN),
+            "/grantz": partial(page, StopsFeature.request_stop, StopVerdict.UNKNOWN),
             "/leavez": partial(page, StopsFeature.may_leave, StopVerdict.WAIT),
         }
 

@@ -9,10 +9,13 @@ from uuid import UUID
 import pytest
 
 from sprawl.controller import departures
+from sprawl.controller.brokers import RAMP
 from sprawl.controller.leadership import LeadershipRules
+from sprawl.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS, StopGrants
 from sprawl.controller.stops import ReplicaCensus, StopJudge
 from sprawl.metadata.addresses import HOST_LABEL
-from sprawl.metadata.image import BrokerImage, ListenerImage, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import BrokerImage, ConfigKind, ListenerImage, MetadataImage, PartitionImage, TopicImage
 from sprawl.metadata.voters import ReplicaKey, Voters
 from sprawl.runtime.turns import finish
 from sprawl_protocol.errors import ApiError
@@ -26,7 +29,11 @@ def partition(replicas: tuple[int, ...], in_sync: tuple[int, ...]) -> PartitionI
 
 
 def census(
-    *partitions: PartitionImage, down: Collection[int] = (), rules: LeadershipRules = TWO_IN_SYNC
+    *partitions: PartitionImage,
+    down: Collection[int] = (),
+    rules: LeadershipRules = TWO_IN_SYNC,
+    wanted: int = 0,
+    joining: Collection[int] = (),
 ) -> ReplicaCensus:
     def broker(number: int) -> BrokerImage:
         listeners = ListenerImage("PLAINTEXT", f"pod-{number % 10}", number, 0), ListenerImage(HOST_LABEL, "all", 0, 0)
@@ -36,8 +43,9 @@ def census(
         "cluster",
         topics={"orders": TopicImage("orders", UUID(int=9), partitions, internal=False)},
         brokers={number: broker(number) for number in (1, 2, 3, 11, 12, 13)},
+        configs={ConfigKind.BROKER: {str(number): {RAMP: "25"} for number in joining}},
     )
-    return finish(ReplicaCensus(image).count(lambda _: rules))
+    return finish(ReplicaCensus(image).count(lambda _: rules, lambda _: wanted))
 
 
 def judge(counted: ReplicaCensus, voting: Collection[int] = PODS) -> StopJudge:
@@ -65,6 +73,20 @@ CASES = {
         [1, 2],
         [],
     ),
+    "the only copy waits for its move": (judge(census(partition((1,), (1,)), wanted=3)), [1], [2, 3]),
+    "the only copy is being copied": (
+        judge(census(replace(partition(PODS, (1,)), adding_replicas=(2, 3)))),
+        [1],
+        [2, 3],
+    ),
+    "the last pod has the only copy": (judge(census(partition((3,), (3,)), wanted=3)), [3], [2]),
+    "each pod has an only copy": (
+        judge(census(*(partition((pod,), (pod,)) for pod in PODS), wanted=3)),
+        [1, 2, 3],
+        [2, 3],
+    ),
+    "the only copy is lost": (judge(census(partition((13,), ()), wanted=3, down=[13])), [], []),
+    "replicas of one pod wait to be spread": (judge(census(partition((1, 11), (1, 11)), joining=[2])), [1], [2, 3]),
     "diskless": (judge(census(partition(PODS, (1,)), rules=replace(TWO_IN_SYNC, diskless_hosts=PODS))), [], []),
     "all pods are behind": (judge(census(partition(PODS, (1,)), partition(PODS, (2, 3)))), [1, 2, 3], [2, 3]),
     "a voter is down": (judge(census(down=[3])), [1, 2], [3]),
@@ -91,3 +113,38 @@ def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
     counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
     with pytest.raises(ApiError, match="5 replicas, and 4 brokers would stay"):
         departures.begin(counted.image, 3, counted, voters=1)
+
+
+class Granting:
+    def __init__(self) -> None:
+        self.image = census().image
+        self.grants = StopGrants(epoch=1, now=0)
+
+    def may(self, pod: int, now: float) -> bool:
+        self.image = apply(self.image, self.grants.end(self.image, now), offset=0)
+        obstacle, records = self.grants.request(self.image, frozenset({pod, pod + 10}), now)
+        self.image = apply(self.image, records, offset=0)
+        return not obstacle
+
+
+def test_a_grant_ends_when_all_nodes_of_its_pod_have_started_again() -> None:
+    world = Granting()
+    assert world.may(1, now=0)
+    for broker in (1, 11):
+        assert not world.may(2, now=1)
+        restarted = replace(world.image.brokers[broker], incarnation=UUID(int=1))
+        world.image = replace(world.image, brokers={**world.image.brokers, broker: restarted})
+    assert [world.may(pod, now=2) for pod in (3, 2)] == [False, True]
+
+
+def test_a_pod_cannot_keep_the_grant_by_asking() -> None:
+    world = Granting()
+    granted = [(now, pod) for now in range(0, int(GRANT_SECONDS) + 1, 10) for pod in (1, 2) if world.may(pod, now)]
+    assert granted[-2:] == [(GRANT_SECONDS - STOP_SECONDS, 1), (GRANT_SECONDS, 2)]
+
+
+def test_the_next_controller_honours_a_grant_for_its_whole_time() -> None:
+    world = Granting()
+    assert world.may(1, now=0)
+    world.grants = StopGrants(epoch=2, now=500)
+    assert [world.may(2, 500 + GRANT_SECONDS + late) for late in (-1, 0)] == [False, True]

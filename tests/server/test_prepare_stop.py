@@ -46,6 +46,11 @@ async def test_the_hook_waits_while_that_helps(statuses: list[int], wait: int, c
     assert (exit_code, output.count(words)) == (code, 1)
 
 
+async def test_the_hook_asks_for_a_grant_where_the_node_has_them() -> None:
+    pages = {"/stopz": lambda: HttpPage(200, "text/plain", b"ok"), "/grantz": lambda: HttpPage(503, "text/plain", b"")}
+    assert (await prepare_stop(pages, "--wait=0"))[0] == 7
+
+
 async def test_leaving_asks_each_node_by_a_file_that_does_not_stay(tmp_path: Path) -> None:
     def count_files() -> HttpPage:
         return HttpPage(200, "text/plain", b"ok; %d" % len(list(tmp_path.glob(f"*/{LEAVE_FILE}"))))

@@ -13,6 +13,7 @@ from sprawl.client.topic_client import Leader, fetch_of
 from sprawl.config.delays import DELIVER_TO
 from sprawl.contract.brokers import BrokerRow
 from sprawl.contract.diagnosis import DoctorCheck, Finding, Level, Subject, SubjectType
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.metadata.image import FORMER_REPLICAS, TIER_TOPIC
 from sprawl.operations.acl_reasons import TOPIC_RULES, Settings, access_settings, delay_targets
 from sprawl.operations.acls import entries
@@ -141,7 +142,9 @@ async def facts_of(
     verdicts = None if alerts is None else await attempt(DoctorCheck.LAG, cluster.verdicts(), None)
     if settings is None:
         topics = {place.topic for place in placed}
-        settings = await attempt(DoctorCheck.SETTINGS, topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS)), {})
+        settings = await attempt(
+            DoctorCheck.SETTINGS, topic_settings(cluster, topics, (*BEARING, FORMER_REPLICAS, GROWTH_MINIMUM)), {}
+        )
     machines = await attempt(DoctorCheck.MACHINES, machines_of(cluster, brokers), {})
     if len(set(machines.values())) > 1 and (missing := _missing_for_outages(placed, settings, voters)):
         unknown[DoctorCheck.MACHINES] = f"what stops with a machine is not known without {missing}"

@@ -17,6 +17,7 @@ from sprawl.contract.verdicts import Verdict
 from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk
 from sprawl.operations.doctor.host_rules import BlindHostRules
+from sprawl.operations.doctor.outages import needed_in_sync
 from sprawl.operations.layout import Placed
 from sprawl.security.acl import AclEntry
 
@@ -110,4 +111,4 @@ class Facts:
 
     def least_in_sync(self, place: Placed) -> int:
         """Returns `min.insync.replicas`, as far as the partition has so many replicas."""
-        return min(int(self.settings.get(place.topic, {}).get("min.insync.replicas", "1")), len(place.replicas))
+        return needed_in_sync(place, self.settings.get(place.topic, {}))

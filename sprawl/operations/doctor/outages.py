@@ -8,10 +8,15 @@ from dataclasses import dataclass
 from typing import Final
 
 from sprawl.controller.stops import ReplicaDemand, StopHarm, keeps_majority
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.operations.layout import Placed
 
 MIN_IN_SYNC: Final = "min.insync.replicas"
 DISKLESS: Final = "diskless.enable"
+
+
+def needed_in_sync(partition: Placed, settings: Mapping[str, str]) -> int:
+    return min(int(settings.get(GROWTH_MINIMUM) or settings.get(MIN_IN_SYNC) or 1), len(partition.replicas))
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +51,7 @@ class Outages:
         for partition in placed:
             own = settings.get(partition.topic, {})
             holders = frozenset(partition.in_sync if only_in_sync else partition.replicas)
-            needed = min(int(own.get(MIN_IN_SYNC) or 1), len(partition.replicas))
+            needed = needed_in_sync(partition, own)
             self._partitions[anywhere if own.get(DISKLESS) == "true" else ReplicaDemand(holders, needed)].append(
                 partition
             )

@@ -14,6 +14,7 @@ from sprawl.contract.diagnosis import (
     SubjectType,
     some_names,
 )
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.metadata.image import FORMER_REPLICAS
 from sprawl.operations.acl_reasons import bypassed_denials, delay_targets
 from sprawl.operations.doctor.facts import Facts
@@ -40,7 +41,15 @@ SHRUNK: Final = ProblemKind(
 
 
 def check_settings(facts: Facts) -> Iterator[Finding]:
-    for check in (_missing_replicas, _topic_settings, _features, _bypassed_acls, _missing_authorizer, _host_rules):
+    for check in (
+        _missing_replicas,
+        _growth_minima,
+        _topic_settings,
+        _features,
+        _bypassed_acls,
+        _missing_authorizer,
+        _host_rules,
+    ):
         yield from check(facts)
 
 
@@ -74,6 +83,12 @@ def _missing_replicas(facts: Facts) -> Iterator[Finding]:
     yield SHRUNK.about(topics_of(sorted(former)), cause, step, level=level)
 
 
+def _growth_minima(facts: Facts) -> Iterator[Finding]:
+    if names := sorted(topic for topic, own in facts.settings.items() if GROWTH_MINIMUM in own):
+        cause = "still growing: acknowledged records may have fewer copies than min.insync.replicas, as before"
+        yield ONE_COPY.about(topics_of(names), cause, "add machines until there are three, and wait for the copies")
+
+
 def _topic_settings(facts: Facts) -> Iterator[Finding]:
     growing = growing_topics(facts)
     widths: dict[str, int] = {}
@@ -99,6 +114,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
             cause = "unclean.leader.election.enable=true: a leader may lack acknowledged records"
             command = f"sprawl-admin config alter topic {topic} --set unclean.leader.election.enable=false"
             yield UNCLEAN_ELECTION.about([Subject.topic(topic)], cause, command=command)
+        if GROWTH_MINIMUM in settings:
+            continue
         least = int(settings.get("min.insync.replicas", "1"))
         if least >= width > 1:
             cause = (
