@@ -116,7 +116,7 @@ def describe_broker(settings: ClusterSettings, image: MetadataImage) -> list[Con
     """Describes the settings of this node."""
     broker = settings.broker(image)
     entries, places = [], _places(settings, image)
-    custom = _custom_definitions(places)
+    custom = _custom_definitions(places) | _listener_definitions(broker)
     for name, definition in {**custom, **inert_definitions(), **BROKER_DEFINITIONS}.items():
         if definition.internal and all(name not in values for values, _ in places):
             continue
@@ -247,6 +247,14 @@ def _custom_definitions(places: _Places) -> dict[str, Definition]:
     unknown = names - BROKER_DEFINITIONS.keys() - inert_definitions().keys()
     found = {name: custom_definition(name) for name in sorted(unknown)}
     return {name: definition for name, definition in found.items() if definition is not None}
+
+
+def _listener_definitions(broker: BrokerConfig) -> dict[str, Definition]:
+    """Describes Sprawl's own settings of single listeners, such as the routing."""
+    keys = {name: plain_key(name) or "" for name in broker.given}
+    return {
+        name: replace(BROKER_DEFINITIONS[key], name=name) for name, key in keys.items() if key.startswith("sprawl.")
+    }
 
 
 def _broker_origins(places: _Places, keys: Sequence[str]) -> list[ConfigOrigin]:
