@@ -47,11 +47,14 @@ def stored_choice(volume: Path, former: str) -> str | None:
 
 
 def store_choice(volume: Path, choice: str) -> None:
-    if (volume / FILE).exists() and (volume / FILE).read_text() == choice:
-        return  # a pod with a full volume must start, too
     volume.mkdir(parents=True, exist_ok=True)
-    with closing(RealRuntime()) as runtime:
-        runtime.files.write_atomic(str(volume / FILE), choice.encode())
+    try:
+        with closing(RealRuntime()) as runtime:
+            runtime.files.write_atomic(str(volume / FILE), choice.encode())
+    except OSError as problem:
+        if not any(volume.glob("node*")):
+            raise
+        print(f"{volume / FILE} is not written until a later start: {problem}", file=sys.stderr)  # a full volume
 
 
 def agreed_choice(others: Collection[str], ask: Callable[[str], str | None], empty: set[str], pause: float = 1) -> str:

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.image import NO_SETTINGS, ConfigKind, MetadataImage
 from sprawl.metadata.notes import Notes, all_notes
 
 GROWTH_MINIMUM: Final = "sprawl.growth.min.insync.replicas"
@@ -45,6 +45,7 @@ def changed_minima(before: MetadataImage | None, image: MetadataImage) -> list[s
     """Returns the names of the topics whose note has begun or ended."""
     if before is None:
         return []
-    old, new = (all_notes(state).get(GROWTH_MINIMA.name, {}) for state in (before, image))
+    old = all_notes(before).get(GROWTH_MINIMA.name, NO_SETTINGS)
+    new = all_notes(image).get(GROWTH_MINIMA.name, NO_SETTINGS)
     ids = () if old is new else {UUID(key) for key, _ in old.items() ^ new.items()}
     return sorted(image.topics_by_id[topic_id].name for topic_id in ids if topic_id in image.topics_by_id)
