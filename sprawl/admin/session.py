@@ -130,6 +130,10 @@ class Session:
         except ClientError as problem:
             raise refusal_of(problem) from problem
 
+    @property
+    def local_host(self) -> str | None:
+        return self._client.local_host
+
     async def brokers(self) -> list[int]:
         """Returns the brokers that serve clients. Raises `ClusterRefusedError`."""
         answer = await self.ask(MetadataRequest(topics=[], allow_auto_topic_creation=False), MetadataResponse)

@@ -214,6 +214,11 @@ async def create_acls(cluster: ClusterQueries, rules: Sequence[Rule]) -> list[Li
     wanted = [rule.entry() for rule in rules]
     for entry in wanted:
         check_meant(entry)
+    return await create_entries(cluster, wanted)
+
+
+async def create_entries(cluster: ClusterQueries, wanted: Sequence[AclEntry]) -> list[ListedAcl]:
+    """Creates the entries as they are, in one request. Raises `ClusterRefusedError`."""
     creations = [
         AclCreation(
             resource_type=int(each.type),

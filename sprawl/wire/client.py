@@ -186,6 +186,10 @@ class KafkaClient:
         return self._protocol is not None and self._protocol.answered
 
     @property
+    def local_host(self) -> str | None:
+        return None if self._protocol is None else self._protocol.local_host
+
+    @property
     def certificate(self) -> bytes | None:
         """The certificate that the broker has shown, in DER; None without TLS."""
         return None if self._protocol is None else self._protocol.certificate
@@ -400,6 +404,11 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         except ProtocolError as problem:
             self._fail(f"the broker sent what is no answer: {problem}")
             self.abort()
+
+    @property
+    def local_host(self) -> str | None:
+        address = None if self._transport is None else self._transport.get_extra_info("sockname")
+        return str(address[0]) if address else None
 
     @property
     def certificate(self) -> bytes | None:

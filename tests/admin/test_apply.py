@@ -6,7 +6,8 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.operations.declared.files import file_of, read_files
+from sprawl.operations.declared.files import file_of
+from sprawl.operations.declared.folders import read_files
 from sprawl.operations.declared.plan import steps
 from sprawl.operations.declared.state import DeclaredTopic
 from sprawl.operations.errors import CONFLICT, PARTIAL, UNHEALTHY, ClusterRefusedError

@@ -27,6 +27,12 @@ def apply(
     ],
     prune: Annotated[bool, typer.Option("--prune", help="Also remove what the files claim and do not list.")] = False,
     check: Annotated[bool, typer.Option("--check", help="End with 7 if the cluster differs from the files.")] = False,
+    allow_lockout: Annotated[
+        bool, typer.Option("--allow-lockout", help="Go on although the plan ends your own rights.")
+    ] = False,
+    strimzi_cluster: Annotated[
+        str | None, typer.Option(help="Read only the resources with this label strimzi.io/cluster.", metavar="NAME")
+    ] = None,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -37,25 +43,30 @@ def apply(
     Example: `sprawl-admin apply topics.yaml --yes`
     """
     from sprawl.operations.declared.applying import FilePlan  # `sprawl-admin --help` imports this module
-    from sprawl.operations.declared.files import read_files
+    from sprawl.operations.declared.folders import read_files
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)
     with wrong_usage(OSError, ClusterRefusedError):
-        files = read_files({name: read_file(name) for path in paths for name in _files_at(path)})
+        contents = {name: read_file(name) for path in paths for name in _files_at(path)}
+        files = read_files(contents, contents.keys() - paths, strimzi_cluster)
     _say_left_out(files.left_out)
+    if files.unread and not (files.places or files.claimed or files.excluded):
+        fail("the files declare nothing that this command can read", USAGE)
 
     async def work(session: Session) -> list[DeclaredChange]:
-        plan = FilePlan(session, files, prune=prune)
+        plan = FilePlan(session, files, prune=prune, host=session.local_host)
         changes = await plan.check()
         if changes or not for_people(output):
             show_rows(changes, output)
         if yes:
-            await plan.carry_out()
+            await plan.carry_out(allow_lockout=allow_lockout)
+        elif plan.lockout:
+            typer.echo(f"warning: {visible(plan.lockout)}", err=True)
         return changes
 
     changes = run(where, work, once=True)
-    typer.echo(_summary(changes, is_done=yes), err=True)
+    typer.echo(_summary(changes, is_done=yes, is_whole=not files.unread), err=True)
     if check and changes:
         raise typer.Exit(UNHEALTHY)
 
@@ -78,14 +89,20 @@ def export(where: Target) -> None:
 
 def _files_at(path: str) -> list[str]:
     """Leaves out hidden directories, such as `.github`, and those of a mounted ConfigMap."""
+    from sprawl.operations.declared.folders import OTHER_SUFFIXES, YAML_SUFFIXES
+
     if not Path(path).is_dir():
         return [path]
     files = [
         str(file)
         for file in sorted(Path(path).rglob("*"))
-        if file.suffix.lower() in (".yaml", ".yml") and not any(part[0] == "." for part in file.relative_to(path).parts)
+        if file.suffix.lower() in YAML_SUFFIXES + OTHER_SUFFIXES
+        and not file.is_dir()
+        and not any(part[0] == "." for part in file.relative_to(path).parts)
     ]
-    return files or fail(f"{path} has no file that ends with .yaml or .yml", USAGE)
+    if not any(file.lower().endswith(YAML_SUFFIXES) for file in files):
+        fail(f"{path} has no file that ends with .yaml or .yml", USAGE)
+    return files
 
 
 def _say_left_out(parts: list[str]) -> None:
@@ -93,9 +110,9 @@ def _say_left_out(parts: list[str]) -> None:
         typer.echo(f"left out: {visible(part)}", err=True)
 
 
-def _summary(changes: list[DeclaredChange], *, is_done: bool) -> str:
+def _summary(changes: list[DeclaredChange], *, is_done: bool, is_whole: bool) -> str:
     if not changes:
-        return "the cluster is as the files say"
+        return "the cluster is as the files say" + ("" if is_whole else ", but the skipped ones were not compared")
     if all(change.action == "keep" for change in changes):
-        return "nothing to do without --prune"
+        return "nothing to do without --prune" if is_whole else "nothing to do: see the notes"
     return "done" if is_done else "nothing was changed; --yes does it"

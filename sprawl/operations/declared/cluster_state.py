@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Final
 
 from sprawl.contract.diagnosis import some_names
@@ -27,12 +28,16 @@ _OF_LINKS: Final = "sprawl.link"
 async def state_for(cluster: ClusterQueries, files: DeclaringFiles) -> DeclaredState:
     """Reads only what the files concern, so that their owner needs no further rights. Raises `ClusterRefusedError`."""
     state = DeclaredState()
-    state.topics = await _topics(cluster, lambda name: name in files.topics or files.claims(DeclaredKind.TOPIC, name))
+    state.topics = await _topics(cluster, files.topics, partial(files.claims, DeclaredKind.TOPIC))
     listed = await configured_names(cluster, "group") if DeclaredKind.GROUP in files.claimed else []
     claimed = [name for name in listed if files.claims(DeclaredKind.GROUP, name)]
     state.groups = dict(await own_settings(cluster, "group", [*files.groups, *claimed]))
     if files.concerns(DeclaredKind.ACL):
-        state.acls = await entries(cluster, [Rule(EVERYTHING)])
+        try:
+            state.acls = await entries(cluster, [Rule(EVERYTHING)])
+        except ClusterRefusedError as refusal:
+            if files.acls or refusal.code is not ErrorCode.SECURITY_DISABLED:
+                raise
     if files.concerns(DeclaredKind.QUOTA):
         state.quotas = await _quotas(cluster)
     return state
@@ -42,7 +47,7 @@ async def whole_state(cluster: ClusterQueries) -> DeclaredState:
     """Reads all topics that the user sees. `left_out` names the parts that the user may not read."""
     visible = {topic.name for topic in await list_topics(cluster, internal=False)}
     readable = await topic_settings(cluster, visible, ["cleanup.policy"])
-    state = DeclaredState(await _topics(cluster, lambda name: name in readable))
+    state = DeclaredState(await _topics(cluster, readable, lambda _: False))
     if closed := sorted(visible - readable.keys()):
         state.left_out.append(f"topics whose settings cannot be read without DESCRIBE_CONFIGS: {some_names(closed)}")
     with _optional(state, "settings of groups"):
@@ -66,9 +71,18 @@ def _optional(state: DeclaredState, part: str) -> Iterator[None]:
             raise
 
 
-async def _topics(cluster: ClusterQueries, is_wanted: Callable[[str], bool]) -> dict[str, DeclaredTopic]:
-    placed = [place for place in await layout(cluster) if not place.internal and is_wanted(place.topic)]
+async def _topics(
+    cluster: ClusterQueries, listed: Collection[str], is_claimed: Callable[[str], bool]
+) -> dict[str, DeclaredTopic]:
+    """No claim covers an internal topic."""
+    placed = [
+        place
+        for place in await layout(cluster)
+        if place.topic in listed or (not place.internal and is_claimed(place.topic))
+    ]
+    internal = {place.topic for place in placed if place.internal}
     moving = await _replicas_after_moves(cluster)
+    moving_topics = {topic for topic, _ in moving}
     replicas: defaultdict[str, list[int]] = defaultdict(list)
     for place in placed:
         replicas[place.topic].append(moving.get((place.topic, place.partition), len(place.replicas)))
@@ -78,6 +92,8 @@ async def _topics(cluster: ClusterQueries, is_wanted: Callable[[str], bool]) -> 
             replicas=replicas[name][0] if len(set(replicas[name])) == 1 else None,
             settings={key: text for key, text in settings.items() if not key.startswith(_OF_LINKS)},
             most_replicas=max(replicas[name]),
+            is_moving=name in moving_topics,
+            is_internal=name in internal,
         )
         for name, settings in (await own_settings(cluster, "topic", replicas)).items()
     }

@@ -1,4 +1,4 @@
-"""Reads and writes the files of `sprawl-admin apply`. docs/how-to/topics-in-git.md describes their format."""
+"""Reads and writes Sprawl's own format for `sprawl-admin apply`. docs/how-to/topics-in-git.md describes it."""
 
 from __future__ import annotations
 
@@ -8,11 +8,10 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Final
 
-import yaml
-
 from sprawl.contract.fields import INT16, INT32
 from sprawl.contract.quotas import QUOTA_LIMITS
-from sprawl.operations.acls import operation_named
+from sprawl.metadata.image import INTERNAL_TOPICS
+from sprawl.operations.acls import check_meant, operation_named
 from sprawl.operations.declared.state import (
     PERMISSIONS,
     DeclaredKind,
@@ -22,13 +21,13 @@ from sprawl.operations.declared.state import (
     DeclaringFiles,
     Settings,
 )
-from sprawl.operations.declared.strimzi import add_resource
-from sprawl.operations.declared.yaml_values import YamlValue, documents
-from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.declared.yaml_values import YamlValue, yaml_of
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.users import ENTITY_TYPES, quota_name
 from sprawl.security.access import CLUSTER, ResourceType, word
 from sprawl.security.acl import ANY_HOST, ANY_NAME, AclEntry, Pattern
 
+SECTIONS: Final = ("claims", "topics", "groups", "acls", "quotas")
 _CLAIMS: Final = {
     "topics": DeclaredKind.TOPIC,
     "groups": DeclaredKind.GROUP,
@@ -40,32 +39,20 @@ _WHOLE_NUMBER: Final = re.compile(r"0|-?[1-9][0-9]{0,18}")
 _PATTERNS: Final = {"literal": Pattern.LITERAL, "prefixed": Pattern.PREFIXED}
 
 
-def read_files(contents: Mapping[str, bytes]) -> DeclaringFiles:
-    """Takes the content of each file by its name. Raises `ClusterRefusedError` with the line of the first error."""
-    files = DeclaringFiles()
-    for name, content in contents.items():
-        if not (roots := documents(name, content)):
-            raise ClusterRefusedError(f"{name} is empty", USAGE)
-        for root in roots:
-            (add_resource if "kind" in root.fields() else _add_document)(files, root)
-    _refuse_collisions(files)
-    return files
-
-
-def _refuse_collisions(files: DeclaringFiles) -> None:
-    """A cluster checks each new topic alone, so it would refuse the second one only in the middle of the plan."""
-    first_names: dict[str, str] = {}
-    for name in files.topics:
-        if (other := first_names.setdefault(name.replace(".", "_"), name)) != name:
-            place = files.places[DeclaredKind.TOPIC, name]
-            raise ClusterRefusedError(f"{place}: {name} and {other} differ only in '.' and '_': rename one", USAGE)
-
-
-def _add_document(files: DeclaringFiles, root: YamlValue) -> None:
-    sections = root.fields(("claims", "topics", "groups", "acls", "quotas"))
-    for name, patterns in sections.section("claims").fields(_CLAIMS).items():
-        files.claim(_CLAIMS[name], map(_claim, patterns.items()))
+def add_document(files: DeclaringFiles, root: YamlValue) -> None:
+    """Raises `ClusterRefusedError`."""
+    sections = root.fields(SECTIONS)
+    claims = sections.section("claims").fields((*_CLAIMS, "except"))
+    exceptions = claims.section("except").fields(_CLAIMS)
+    for name, kind in _CLAIMS.items():
+        for pattern in claims.section(name).items():
+            files.claim(kind, _claim(pattern))
+        for pattern in exceptions.section(name).items():
+            files.exclude(kind, _claim(pattern))
     for name, topic in sections.section("topics").fields().items():
+        if name in INTERNAL_TOPICS:
+            files.skip(topic.place, f"topic {name} is internal, and stays as it is")
+            continue
         topic.declares(files, DeclaredKind.TOPIC, name)
         fields = topic.fields(("partitions", "replicas", "settings"))
         files.topics[name] = DeclaredTopic(
@@ -77,18 +64,22 @@ def _add_document(files: DeclaringFiles, root: YamlValue) -> None:
     for rule in sections.section("acls").items():
         for entry in _entries(rule):
             files.add_acl(entry, rule.place)
+            if _is_verbatim(rule):
+                files.verbatim_acls.add(entry)
     for quota in sections.section("quotas").items():
         _add_quota(files, quota)
 
 
 def _claim(pattern: YamlValue) -> str:
+    if pattern.node.tag.startswith("!") or pattern.text().startswith("!"):
+        raise pattern.error("to exclude names from the claims, list them under `except`")
     if "*" in pattern.text()[:-1]:
         raise pattern.error("a claim is a name, or a prefix with * at its end")
     return pattern.text()
 
 
 def _entries(rule: YamlValue) -> Iterator[AclEntry]:
-    fields = rule.fields(("principal", *PERMISSIONS, *_RESOURCES, "host", "pattern"))
+    fields = rule.fields(("principal", *PERMISSIONS, *_RESOURCES, "host", "pattern", "verbatim"))
     principal, host = fields["principal"].text(), fields.text("host", ANY_HOST)
     resources = [(kind, name) for key, kind in _RESOURCES.items() for name in fields.section(key).items()]
     rights = [(permission, name) for key, permission in PERMISSIONS.items() for name in fields.section(key).items()]
@@ -98,10 +89,22 @@ def _entries(rule: YamlValue) -> Iterator[AclEntry]:
         name, pattern = _with_pattern(resource.text())
         if "pattern" in fields:
             name, pattern = resource.text(), fields["pattern"].choice(_PATTERNS)
-        if kind is ResourceType.CLUSTER and name != CLUSTER.name:
+        if kind is ResourceType.CLUSTER and name != CLUSTER.name and not _is_verbatim(rule):
             raise resource.error(f"write `cluster: {CLUSTER.name}`, which is the name of each cluster in ACLs")
         for permission, right in rights:
             yield AclEntry(kind, name, pattern, principal, host, right.parsed(operation_named), permission)
+
+
+def _is_verbatim(rule: YamlValue) -> bool:
+    return rule.fields().text("verbatim", "").lower() == "true"
+
+
+def _looks_mistaken(entry: AclEntry) -> bool:
+    try:
+        check_meant(entry)
+    except ClusterRefusedError:
+        return True
+    return entry.type is ResourceType.CLUSTER and entry.name != CLUSTER.name
 
 
 def _with_pattern(name: str) -> tuple[str, Pattern]:
@@ -132,7 +135,7 @@ def file_of(state: DeclaredState) -> str:
         "quotas": [{**quota.clients, **_typed(quota.settings)} for quota in state.quotas.values()],
     }
     comments = "".join(f"# Left out: {' '.join(part.split())}\n" for part in state.left_out)
-    return comments + str(yaml.safe_dump(_filled(sections) or {"topics": {}}, sort_keys=False, allow_unicode=True))
+    return comments + yaml_of(_filled(sections) or {"topics": {}})
 
 
 def _filled(fields: Mapping[str, object]) -> dict[str, object]:
@@ -154,4 +157,7 @@ def _rules(entries: list[AclEntry]) -> Iterator[dict[str, object]]:
             rule |= {word(kind): name, "pattern": word(pattern)}
         if host != ANY_HOST:
             rule["host"] = host
-        yield rule | {word(permission): [word(entry.operation) for entry in alike]}
+        listed = list(alike)
+        if _looks_mistaken(listed[0]):
+            rule["verbatim"] = True
+        yield rule | {word(permission): [word(entry.operation) for entry in listed]}

@@ -74,6 +74,15 @@ def only_removes(step: PlanStep) -> bool:
     return isinstance(step, DeleteTopicStep)
 
 
+def unread_place(files: DeclaringFiles, step: PlanStep) -> str | None:
+    """Returns the skipped document that might list what a claim would remove."""
+    if isinstance(step, AclStep):
+        is_listed = step.is_wanted or step.entry.principal in files.users
+    else:
+        is_listed = (step.kind, step.name) in files.places
+    return None if is_listed else files.unread.get(step.kind)
+
+
 def steps(files: DeclaringFiles, cluster: DeclaredState) -> Iterator[PlanStep]:
     """Yields the steps in an order that works: a delay topic follows its target, and deletions come last."""
     for name, topic in sorted(files.topics.items(), key=lambda entry: DELIVER_TO in entry[1].settings):
@@ -103,6 +112,10 @@ def _topic_steps(name: str, wanted: DeclaredTopic, present: DeclaredTopic | None
         yield CreateTopicStep(DeclaredKind.TOPIC, name, wanted)
         return
     assert present.partitions is not None, "a cluster knows the number"
+    if present.is_internal:  # the cluster adds replicas and settings itself
+        widens = wanted.replicas is not None and wanted.replicas > present.most_replicas
+        settings = {**present.settings, **wanted.settings}
+        wanted = replace(wanted, replicas=wanted.replicas if widens else None, settings=settings)
     if wanted.partitions is not None and wanted.partitions != present.partitions:
         yield PartitionsStep(DeclaredKind.TOPIC, name, present.partitions, wanted.partitions)
     if wanted.replicas is not None and wanted.replicas != present.replicas:

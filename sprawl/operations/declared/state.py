@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Final
 
-from sprawl.security.acl import AclEntry, Permission
+from sprawl.security.acl import ANY_PRINCIPAL, AclEntry, Permission
 
 Settings = Mapping[str, str]
 PERMISSIONS: Final = {"allow": Permission.ALLOW, "deny": Permission.DENY}
@@ -28,6 +28,9 @@ class DeclaredTopic:
     settings: Settings
     most_replicas: int = 0
     """Replicas of the widest partition, for a topic of a cluster."""
+    is_moving: bool = False
+    is_internal: bool = False
+    """True for a topic that the cluster keeps for itself, such as `_schemas`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,9 +56,33 @@ class DeclaredState:
 
 
 @dataclass(slots=True)
+class NamePatterns:
+    names: set[str] = field(default_factory=set)
+    prefixes: tuple[str, ...] = ()
+
+    def add(self, pattern: str) -> None:
+        """A final `*` makes a prefix. `User:*` is a name, because it is Kafka's principal for all users."""
+        if pattern.endswith("*") and pattern != ANY_PRINCIPAL:
+            self.prefixes += (pattern[:-1],)
+        else:
+            self.names.add(pattern)
+
+    def __contains__(self, name: str) -> bool:
+        return name in self.names or name.startswith(self.prefixes)
+
+
+@dataclass(slots=True)
 class DeclaringFiles(DeclaredState):
-    claimed: dict[DeclaredKind, list[str]] = field(default_factory=dict)
-    """Names, or prefixes with a final `*`, of which the files list all. ACLs go by their principals."""
+    claimed: dict[DeclaredKind, NamePatterns] = field(default_factory=dict)
+    """The names of which the files list all. ACLs go by their principals."""
+    excluded: dict[DeclaredKind, NamePatterns] = field(default_factory=dict)
+    """The names that no claim covers: exceptions, and resources that are listed but not managed."""
+    unread: dict[DeclaredKind, str] = field(default_factory=dict)
+    """The place of a skipped document that might list more things of a kind. Its claims then delete nothing."""
+    users: set[str] = field(default_factory=set)
+    """The principals of managed KafkaUsers. Each of these lists all its ACLs, whatever other documents say."""
+    verbatim_acls: set[AclEntry] = field(default_factory=set)
+    """Entries that are meant as they are, although they look like mistakes."""
     places: dict[tuple[DeclaredKind, str], str] = field(default_factory=dict)
     """File and line of each declaration."""
 
@@ -63,14 +90,19 @@ class DeclaringFiles(DeclaredState):
         self.acls.append(entry)
         self.places.setdefault((DeclaredKind.ACL, str(entry)), place)
 
-    def claim(self, kind: DeclaredKind, patterns: Iterable[str]) -> None:
-        self.claimed.setdefault(kind, []).extend(patterns)
+    def claim(self, kind: DeclaredKind, pattern: str) -> None:
+        self.claimed.setdefault(kind, NamePatterns()).add(pattern)
+
+    def exclude(self, kind: DeclaredKind, pattern: str) -> None:
+        self.excluded.setdefault(kind, NamePatterns()).add(pattern)
+
+    def skip(self, place: str, reason: str, might_name: Iterable[DeclaredKind] = ()) -> None:
+        self.left_out.append(f"{place}: {reason}")
+        for kind in might_name:
+            self.unread.setdefault(kind, place)
 
     def claims(self, kind: DeclaredKind, name: str) -> bool:
-        return any(
-            name.startswith(pattern[:-1]) if pattern.endswith("*") else name == pattern
-            for pattern in self.claimed.get(kind, ())
-        )
+        return name in self.claimed.get(kind, ()) and name not in self.excluded.get(kind, ())
 
     def concerns(self, kind: DeclaredKind) -> bool:
         return kind in self.claimed or any(declared is kind for declared, _ in self.places)

@@ -1,4 +1,8 @@
-"""Reads Strimzi's `KafkaTopic` and `KafkaUser`, as Git has them or as `kubectl get -o yaml` prints them."""
+"""Reads Strimzi's `KafkaTopic` and `KafkaUser`, as Git has them or as `kubectl get -o yaml` prints them.
+
+They mean what they mean to Strimzi's operators. A resource that is paused, not managed, being deleted or labelled for
+another cluster changes nothing, and no claim deletes what it names.
+"""
 
 from __future__ import annotations
 
@@ -10,10 +14,13 @@ from sprawl.metadata.image import INTERNAL_TOPICS
 from sprawl.operations.acls import operation_named
 from sprawl.operations.declared.state import PERMISSIONS, DeclaredKind, DeclaredQuota, DeclaredTopic, DeclaringFiles
 from sprawl.operations.declared.yaml_values import YamlFields, YamlValue
+from sprawl.operations.errors import USAGE, ClusterRefusedError
 from sprawl.operations.users import quota_name
 from sprawl.security.access import CLUSTER, ResourceType
 from sprawl.security.acl import ANY_HOST, AclEntry, Pattern, Permission
 
+KINDS: Final = {"KafkaTopic": (DeclaredKind.TOPIC,), "KafkaUser": (DeclaredKind.ACL, DeclaredKind.QUOTA)}
+_API_VERSIONS: Final = tuple(f"kafka.strimzi.io/{version}" for version in ("v1", "v1beta2", "v1beta1", "v1alpha1"))
 _RESOURCES: Final = {
     "topic": ResourceType.TOPIC,
     "group": ResourceType.GROUP,
@@ -31,51 +38,98 @@ _NAME_PREFIXES: Final = {"tls": "CN=", "tls-external": "CN=", "scram-sha-512": "
 """The beginning of a user's name, by the type of its authentication."""
 
 
-def add_resource(files: DeclaringFiles, root: YamlValue) -> None:
-    """Adds one resource of Kubernetes, or a list of them. Raises `ClusterRefusedError`."""
-    outer = root.fields()
-    for resource in outer.section("items").items() if outer["kind"].text().endswith("List") else [root]:
+class StrimziResources:
+    def __init__(self, files: DeclaringFiles, cluster: str | None) -> None:
+        """`cluster` selects resources by their label `strimzi.io/cluster`. Without it, all labels must be equal."""
+        self._files = files
+        self._cluster = cluster
+        self._labels: dict[str, str] = {}
+        """The first place of each label."""
+        self._idle_users: list[str] = []
+
+    def add(self, resource: YamlValue) -> None:
+        """Adds a resource of one of the `KINDS`. Raises `ClusterRefusedError`."""
         fields = resource.fields()
-        kind = fields["kind"].text()
-        if kind == "KafkaTopic":
-            _add_topic(files, resource, fields)
-        elif kind == "KafkaUser":
-            _add_user(files, resource, fields)
+        kind, version = fields["kind"].text(), fields.text("apiVersion", _API_VERSIONS[0])
+        if version not in _API_VERSIONS:
+            self._files.skip(resource.place, f"this {kind} is of {version}, not of {_API_VERSIONS[0]}", KINDS[kind])
+        elif kind == "KafkaTopic":
+            self._add_topic(resource, fields)
         else:
-            files.left_out.append(f"{resource.place}: a {kind} is neither a KafkaTopic nor a KafkaUser")
+            self._add_user(resource, fields)
 
+    def finish(self) -> None:
+        """Raises `ClusterRefusedError` if it is unclear which resources are for this cluster."""
+        labels = ", ".join(f"{label} ({place})" for label, place in self._labels.items()) or "none"
+        if self._cluster is not None and self._cluster not in self._labels:
+            raise ClusterRefusedError(
+                f"no resource is for the cluster {self._cluster}; the labels are: {labels}", USAGE
+            )
+        for name in self._idle_users:
+            for user in () if f"User:{name}" in self._files.users else _user_names(name):
+                self._files.exclude(DeclaredKind.ACL, f"User:{user}")
+                self._files.exclude(DeclaredKind.QUOTA, quota_name({"user": user}))
 
-def _add_topic(files: DeclaringFiles, resource: YamlValue, fields: YamlFields) -> None:
-    metadata = fields["metadata"].fields()
-    spec = fields.section("spec").fields(("topicName", "partitions", "replicas", "config"))
-    name = spec.text("topicName", metadata["name"].text())
-    if metadata.section("annotations").fields().text("strimzi.io/managed", "") == "false" or name in INTERNAL_TOPICS:
-        files.left_out.append(f"{resource.place}: topic {name} is internal, or marked as not managed")
-        return
-    resource.declares(files, DeclaredKind.TOPIC, name)
-    files.topics[name] = DeclaredTopic(
-        spec.count("partitions", INT32), spec.count("replicas", INT16), spec.section("config").settings()
-    )
+    def _why_idle(self, resource: YamlValue, metadata: YamlFields) -> str:
+        """Returns the reason why Strimzi would not reconcile a resource here; empty if it would."""
+        if label := metadata.section("labels").fields().text("strimzi.io/cluster", ""):
+            self._labels.setdefault(label, resource.place)
+        if self._cluster is None and len(self._labels) > 1:
+            clusters = " and ".join(self._labels)
+            raise resource.error(f"the resources are for the clusters {clusters}: choose one with --strimzi-cluster")
+        if self._cluster not in (None, label):
+            return f"is not labelled for the cluster {self._cluster}"
+        if _annotation(metadata, "pause-reconciliation") == "true":
+            return "is paused"
+        return "" if metadata.section("deletionTimestamp").is_null else "is being deleted in Kubernetes"
 
-
-def _add_user(files: DeclaringFiles, resource: YamlValue, fields: YamlFields) -> None:
-    """A user lists all its ACLs and limits, so it claims them."""
-    spec = fields.section("spec").fields(("authentication", "authorization", "quotas", "template"))
-    name = fields["metadata"].fields()["name"].text()
-    if authentication := spec.section("authentication").fields():
-        name = authentication["type"].choice(_NAME_PREFIXES) + name
-        files.left_out.append(
-            f"{resource.place}: the password or certificate of {name}; see `sprawl-admin user create`"
+    def _add_topic(self, resource: YamlValue, fields: YamlFields) -> None:
+        metadata = fields["metadata"].fields()
+        spec = fields.section("spec").fields(("topicName", "partitions", "replicas", "config"))
+        name = spec.text("topicName", metadata["name"].text())
+        idle = self._why_idle(resource, metadata)
+        if _annotation(metadata, "managed") == "false":
+            idle = "is marked as not managed"
+        if idle or name in INTERNAL_TOPICS:
+            self._files.skip(resource.place, f"topic {name} {idle or 'is internal'}, and stays as it is")
+            self._files.exclude(DeclaredKind.TOPIC, name)
+            return
+        resource.declares(self._files, DeclaredKind.TOPIC, name)
+        self._files.topics[name] = DeclaredTopic(
+            spec.count("partitions", INT32), spec.count("replicas", INT16), spec.section("config").settings()
         )
-    if authorization := spec.section("authorization").fields(("type", "acls")):
-        files.claim(DeclaredKind.ACL, [f"User:{name}"])
-        for rule in authorization.section("acls").items():
+
+    def _add_user(self, resource: YamlValue, fields: YamlFields) -> None:
+        """A user owns the ACLs and limits of both its names, so that a change of its login leaves no rights behind."""
+        files, metadata = self._files, fields["metadata"].fields()
+        name = metadata["name"].text()
+        if idle := self._why_idle(resource, metadata):
+            files.skip(resource.place, f"user {name} {idle}, and stays as it is")
+            self._idle_users.append(name)
+            return
+        for user in _user_names(name):
+            files.users.add(f"User:{user}")
+            files.claim(DeclaredKind.ACL, f"User:{user}")
+            files.claim(DeclaredKind.QUOTA, quota_name({"user": user}))
+        spec = fields.section("spec").fields(("authentication", "authorization", "quotas", "template"))
+        if authentication := spec.section("authentication").fields():
+            name = authentication["type"].choice(_NAME_PREFIXES) + name
+            files.skip(resource.place, f"the password or certificate of {name}; see `sprawl-admin user create`")
+        for rule in spec.section("authorization").fields(("type", "acls")).section("acls").items():
             for entry in _entries(f"User:{name}", rule):
                 files.add_acl(entry, rule.place)
-    clients = {"user": name}
-    resource.declares(files, DeclaredKind.QUOTA, quota_name(clients))
-    limits = {_LIMITS[key]: limit.rate() for key, limit in spec.section("quotas").fields(_LIMITS).items()}
-    files.quotas[quota_name(clients)] = DeclaredQuota(clients, limits)
+        clients = {"user": name}
+        resource.declares(files, DeclaredKind.QUOTA, quota_name(clients))
+        limits = {_LIMITS[key]: limit.rate() for key, limit in spec.section("quotas").fields(_LIMITS).items()}
+        files.quotas[quota_name(clients)] = DeclaredQuota(clients, limits)
+
+
+def _user_names(name: str) -> tuple[str, str]:
+    return name, f"CN={name}"
+
+
+def _annotation(metadata: YamlFields, name: str) -> str:
+    return metadata.section("annotations").fields().text(f"strimzi.io/{name}", "").lower()
 
 
 def _entries(principal: str, rule: YamlValue) -> Iterator[AclEntry]:
@@ -83,7 +137,8 @@ def _entries(principal: str, rule: YamlValue) -> Iterator[AclEntry]:
     resource = fields["resource"].fields(("type", "name", "patternType"))
     kind = resource["type"].choice(_RESOURCES)
     name = CLUSTER.name if kind is ResourceType.CLUSTER else resource["name"].text()
-    pattern = resource["patternType"].choice(_PATTERNS) if "patternType" in resource else Pattern.LITERAL
+    has_pattern = "patternType" in resource and kind is not ResourceType.CLUSTER
+    pattern = resource["patternType"].choice(_PATTERNS) if has_pattern else Pattern.LITERAL
     permission = fields["type"].choice(PERMISSIONS) if "type" in fields else Permission.ALLOW
     host = fields.text("host", ANY_HOST)
     operations = fields.section("operations").items() + fields.section("operation").items()

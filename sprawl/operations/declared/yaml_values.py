@@ -45,6 +45,18 @@ def documents(file: str, content: bytes) -> list[YamlValue]:
     return [root for root in roots if not root.is_null]
 
 
+def yaml_of(content: object) -> str:
+    """Returns YAML in which `documents` finds the same texts again."""
+
+    def quoted_if_needed(representer: yaml.representer.SafeRepresenter, text: str) -> yaml.Node:
+        is_misread = text.startswith(_CURLY_QUOTES) or _SPELLED_NUMBER.fullmatch(text) or not text.isprintable()
+        return representer.represent_scalar("tag:yaml.org,2002:str", text, style='"' if is_misread else None)
+
+    representer = yaml.representer.SafeRepresenter(sort_keys=False)
+    representer.yaml_representers = {**representer.yaml_representers, str: quoted_if_needed}
+    return str(yaml.serialize(representer.represent_data(content), allow_unicode=True))
+
+
 @dataclass(frozen=True, slots=True)
 class YamlValue:
     """Its methods raise `ClusterRefusedError` with the file and the line."""
@@ -60,6 +72,14 @@ class YamlValue:
     @property
     def is_null(self) -> bool:
         return bool(self.node.tag == _NOTHING.tag)
+
+    @property
+    def _merges(self) -> bool:
+        return self.key is not None and bool(self.key.tag == "tag:yaml.org,2002:merge")
+
+    def source(self) -> str:
+        """Returns the value as YAML, without comments."""
+        return str(yaml.serialize(self.node))
 
     def error(self, problem: str) -> ClusterRefusedError:
         return ClusterRefusedError(f"{self.place}: {problem}", USAGE)
@@ -134,7 +154,7 @@ class YamlValue:
             if source.node not in seen:
                 seen.add(source.node)
                 own = source._own_fields()
-                sources += reversed(own.pop("<<").items()) if "<<" in own else ()
+                sources += reversed(own.pop("<<").items()) if "<<" in own and own["<<"]._merges else ()
                 fields |= {name: value for name, value in own.items() if name not in fields}
         for name, value in fields.items():
             if known and name not in known:
