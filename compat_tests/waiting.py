@@ -33,9 +33,17 @@ def until(what: str, ask: Callable[[], T | None], seconds: float = SECONDS, paus
     deadline = Deadline(seconds)
     while not (answer := ask()):
         if deadline.over:
-            raise AssertionError(f"{what}: not within {seconds:.0f} s; the last answer was {answer!r}")
+            raise TimeoutError(f"{what}: not within {seconds:.0f} s; the last answer was {answer!r}")
         time.sleep(pause)
     return answer
+
+
+def until_read(what: str, ask: Callable[[], T | None], seconds: float = SECONDS, pause: float = _PAUSE) -> T:
+    """`until` for records. A record that does not come may be lost, so the test gets no second try."""
+    try:
+        return until(what, ask, seconds, pause)
+    except TimeoutError as timeout:
+        raise AssertionError(str(timeout)) from None
 
 
 async def until_async(what: str, ask: Callable[[], Awaitable[T | None]], seconds: float = SECONDS) -> T:
@@ -43,6 +51,6 @@ async def until_async(what: str, ask: Callable[[], Awaitable[T | None]], seconds
     deadline = Deadline(seconds)
     while not (answer := await ask()):
         if deadline.over:
-            raise AssertionError(f"{what}: not within {seconds:.0f} s; the last answer was {answer!r}")
+            raise TimeoutError(f"{what}: not within {seconds:.0f} s; the last answer was {answer!r}")
         await asyncio.sleep(_PAUSE)
     return answer

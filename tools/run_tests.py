@@ -1,14 +1,17 @@
-"""Runs pytest, then repeats failed tests that start real processes: `python -m tools.run_tests ARGUMENTS`.
+"""Runs pytest, repeats tests that timed out, and judges skipped tests: `python -m tools.run_tests ARGUMENTS`.
 
-A test with the marker `real_processes` can fail because other tests kept its processes from the CPU. So it runs once
-more, alone, if at most `MOST` tests failed. Any other failure fails the run, because a rare race also passes at its
-second try. The last lines name each repetition. They are also appended to the file that `REPEATED_TESTS` names, which
-`make test` prints at its end.
+A test with the marker `real_processes` can time out because other tests kept its processes from the CPU. So it runs
+once more, alone, if at most `MOST` tests failed. Any other failure fails the run, because a rare race also passes at
+its second try. The last lines name each repetition. They are also appended to the file that `REPEATED_TESTS` names,
+which `make test` prints at its end.
+
+With the variable `CI`, a skipped test fails the run unless `_EXCUSES` has its reason.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -18,37 +21,66 @@ import pytest
 
 MOST: Final = 8
 MARKER: Final = "real_processes"
+_TIMEOUT: Final = re.compile(
+    r"[\w.]*Timed?[Oo]ut\w*\b|Failed: Timeout|cimpl.KafkaException: KafkaError.code=\w*TIMED_OUT"
+)
+"""Matches the type of an exception, at the start of pytest's report."""
+_EXCUSES: Final = (
+    "this file system does not tell what is in memory",
+    "the kernel refuses",
+    "threads cannot be halted here",
+    "the run above works here",
+    "Kafka's cleaner was not quick enough",
+)
+"""Beginnings of the reasons for skips that no installation can avoid."""
 _PLUGINS: Final = ("xdist", "timeout", "hypothesispytest", "sprawl.testing.plugin")
 """Plugins are named here, because pytest rewrites the assertions in all modules of a package that registers one. Sprawl
 does, which costs each worker 5 s of CPU time."""
 
 
-class _Failures:
-    """A pytest plugin that collects the tests that failed."""
+class _TestOutcomes:
+    """A pytest plugin that collects the tests that failed or were skipped."""
 
     def __init__(self) -> None:
-        self.tests: list[str] = []
-        self.all_marked = True
+        self.failed: list[str] = []
+        self.only_timeouts = True
+        self.unexcused: dict[str, str] = {}
+        """The first test that was skipped for each reason."""
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self.pytest_collectreport(report)
+
+    def pytest_collectreport(self, report: pytest.CollectReport | pytest.TestReport) -> None:
         test = _without_group(report.nodeid)
-        if report.failed and test not in self.tests:
-            self.tests.append(test)
-            self.all_marked &= MARKER in report.keywords
+        if report.failed:
+            crash = getattr(report.longrepr, "reprcrash", None)
+            self.only_timeouts &= MARKER in getattr(report, "keywords", ()) and bool(
+                crash and _TIMEOUT.match(crash.message)
+            )
+            if test not in self.failed:
+                self.failed.append(test)
+        elif report.skipped and not hasattr(report, "wasxfail"):
+            reason = report.longrepr[2].removeprefix("Skipped: ")
+            if not reason.startswith(_EXCUSES):
+                self.unexcused.setdefault(reason, test)
 
 
 def run(arguments: list[str]) -> int:
     """Returns pytest's exit code, or 0 if all that failed passed at the second try."""
-    failures = _Failures()
+    outcomes = _TestOutcomes()
     named = [argument for plugin in _PLUGINS for argument in ("-p", plugin)]
-    code = int(pytest.main(["--disable-plugin-autoload", *named, *arguments], plugins=[failures]))
-    if code != pytest.ExitCode.TESTS_FAILED or not failures.all_marked or not 0 < len(failures.tests) <= MOST:
+    code = int(pytest.main(["--disable-plugin-autoload", *named, *arguments], plugins=[outcomes]))
+    if os.environ.get("CI") and outcomes.unexcused:
+        for reason, test in outcomes.unexcused.items():
+            print(f"SKIPPED WITHOUT AN EXCUSE: {test}: {reason}")
+        return code or int(pytest.ExitCode.TESTS_FAILED)
+    if code != pytest.ExitCode.TESTS_FAILED or not outcomes.only_timeouts or not 0 < len(outcomes.failed) <= MOST:
         return code
-    print(f"\n{len(failures.tests)} tests failed. Each runs once more, alone.", flush=True)
-    failed_twice = [test for test in failures.tests if not _passes_alone(test)]
+    print(f"\n{len(outcomes.failed)} tests timed out. Each runs once more, alone.", flush=True)
+    failed_twice = [test for test in outcomes.failed if not _passes_alone(test)]
     summary = "".join(
         f"{'FAILED TWICE' if test in failed_twice else 'UNSTABLE: failed, then passed alone'}: {test}\n"
-        for test in failures.tests
+        for test in outcomes.failed
     )
     print(summary, end="")
     if path := os.environ.get("REPEATED_TESTS"):

@@ -16,7 +16,7 @@ from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.conftest import create_topic
-from compat_tests.waiting import until
+from compat_tests.waiting import until, until_read
 from sprawl.admin import cli
 from sprawl.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
 from sprawl.objects.opening import open_store, open_store_here
@@ -138,7 +138,7 @@ def test_a_broker_without_a_volume_is_killed_and_starts_again_with_all_records(u
         until(
             "a segment is uploaded", lambda: admin("tier", "verify", "--from", url, "--deep")["segments"], 60, pause=1
         )
-        until("the table has the records", lambda: rows_in(table_of(first)) >= 500, 60, pause=0.2)
+        until_read("the table has the records", lambda: rows_in(table_of(first)) >= 500, 60, pause=0.2)
         write(first.bootstrap, "orders", range(500, 1000))
         first.kill()
     with brokers.server(tmp_path / "second", settings) as second:

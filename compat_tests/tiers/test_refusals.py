@@ -32,7 +32,7 @@ def output(place: Path) -> str:
 def until_said(place: Path, words: str) -> None:
     try:
         until(f"the words {words!r}", lambda: words in output(place), 60)
-    except AssertionError as never:
+    except TimeoutError as never:
         raise AssertionError(f"{never}; it said:\n{output(place)[-3000:]}") from None
 
 

@@ -30,7 +30,7 @@ from compat_tests.tiers.test_restore import (
     read,
     restore,
 )
-from compat_tests.waiting import until
+from compat_tests.waiting import until_read
 from sprawl.admin import cli
 from tests.objects.conftest import REGION
 from tools.minio import SECRET, USER, Minio, make_bucket, minio
@@ -133,7 +133,7 @@ def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Re
         make_topics(first.bootstrap)
         sent = produce(first.bootstrap, "orders", 0)
         commit(first.bootstrap, "billing", {("orders", 0): 120})
-        until("the east has all", lambda: ready(east, tmp_path / "east-1" / "data", RECORDS), DEADLINE, pause=0.3)
+        until_read("the east has all", lambda: ready(east, tmp_path / "east-1" / "data", RECORDS), DEADLINE, pause=0.3)
         west.lose()
         lose(first)
 
@@ -149,7 +149,7 @@ def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Re
     with broker(tmp_path / "east-1", east, west) as second:
         close_segments(second.bootstrap)
         owner = promoted["new_cluster_id"]
-        until(
+        until_read(
             "the west has all",
             lambda: complete(west, tmp_path / "west-2" / "data", len(kept), owner),
             DEADLINE,
