@@ -73,6 +73,14 @@ class SimulatedMember:
     def up(self) -> bool:
         return self.life is not None and not self.life.done() and self.machine.process.alive
 
+    @property
+    def ready(self) -> bool:
+        return self.up and self.node is not None and self.node.ready
+
+    @property
+    def is_given_up(self) -> bool:
+        return self.node is not None and self.node.is_given_up
+
     def start(self) -> None:
         if not self.machine.process.alive:
             self.machine.boot()
@@ -197,6 +205,11 @@ class SimulatedCluster:
     def join(self) -> SimulatedMember:
         """One more node, prepared, which knows where all others are."""
         return self.add(max(self.members) + 1, max(self.members), self._settings)
+
+    def become(self, cluster_id: str, secret: bytes) -> None:
+        """Prepares further nodes for a restored cluster."""
+        self._cluster_id = cluster_id
+        self._secret = secret
 
     def prepare(self, member: SimulatedMember) -> None:
         """Formats the disk like `sprawl format`. An empty disk gets a new directory."""

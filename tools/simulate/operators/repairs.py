@@ -1,0 +1,328 @@
+"""The operator's repairs: `recover-quorum` on any survivor and `cluster restore`, interrupted and repeated."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+from collections.abc import Callable, Collection, Coroutine, Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, Final, TypeVar
+
+from sprawl.admin.cluster_restore import RestoreRequest, restore
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.identity import SECRET_FILE
+from sprawl.contract.restore import RestoreReport
+from sprawl.controller.survivors import PartitionFate
+from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError
+from sprawl.objects.errors import StoreError
+from sprawl.objects.store import ObjectStore
+from sprawl.runtime import Runtime
+from sprawl.server.recover_quorum import recover_nodes
+from tools.history.ledger import HistoryError
+from tools.simulate.cluster import DIRECTORY, SimulatedMember
+from tools.simulate.objects import InMemory
+from tools.simulate.operators.applications import GROUP, INVOICES, LEDGER, Booking, RecordPlace, WrittenValue
+from tools.simulate.operators.judge import PlanPromise
+from tools.simulate.operators.world import OperatorStory, OperatorWorld, Step
+from tools.simulate.tier import SETTINGS
+from tools.simulated_runtime import NodeDownError
+from tools.simulated_runtime.tripwire import Tripwire
+
+T = TypeVar("T")
+_CLOCKS_DIFFER: Final = 1.0
+
+
+def repair_story(rng: random.Random) -> OperatorStory:
+    tiered = rng.random() < 0.8
+    first: Step = rng.choice([recover, recover, recover, recover_two, *[restore_all] * 3 * tiered])
+    later: list[Sequence[Step]] = [(), (), (replace_machines, recover), *[(restore_all,)] * tiered]
+    if first is recover:
+        later += [(lost_machines_return,), (recover_again,)]
+    return OperatorStory(
+        (first, *rng.choice(later)),
+        nodes=4 if first is recover_two else rng.choice([1, 3]) if first is restore_all else 3,
+        replicas=1 if first is restore_all else rng.choice([2, 3, 3]),
+        min_isr=1 if first is restore_all else rng.choice([1, 2]),
+        tiered=tiered,
+        diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
+        second_region=tiered and rng.random() < 0.3,
+    )
+
+
+# -- recovery ---------------------------------------------------------------------------------------------------------
+
+
+async def recover(world: OperatorWorld) -> None:
+    """Loses all machines but one, which may have left the cluster some time before."""
+    await _until_three_voters(world)
+    survivor = world.rng.choice(world.members)
+    if world.rng.random() < 0.7:
+        await _go_on_without(world, survivor)
+    await _lose_all_but(world, [survivor])
+    await _resume(world, [survivor], await _recover_on(world, survivor))
+
+
+async def recover_again(world: OperatorWorld) -> None:
+    """Loses the recovered machine too, and finds the disk of another. That disk knows nothing of the first recovery."""
+    found = world.rng.choice([member for member in world.cluster.members.values() if member not in world.members])
+    await _lose_all_but(world, [found])
+    world.applications.forget_all()
+    await _resume(world, [found], await _recover_on(world, found))
+
+
+async def recover_two(world: OperatorWorld) -> None:
+    """Two of four machines survive. The operator recovers any of them and keeps the other, or recovers both."""
+    voters = await _until_three_voters(world)
+    lost = world.rng.sample(voters, 2)
+    survivors = [member for member in world.members if member.node_id not in lost]
+    world.rng.shuffle(survivors)
+    first, second = survivors
+    if world.rng.random() < 0.5:
+        await _go_on_without(world, first)
+    await _lose_all_but(world, survivors)
+    if world.rng.random() < 0.5:
+        promise = await _recover_on(world, first, [second.node_id])
+        await _start_unseen(world, survivors, lambda: second.ready or second.is_given_up)
+        if second.is_given_up:  # it has newer metadata, and says to recover from it
+            world.done["kept node was newer"] += 1
+            world.take_out(first)
+            await _resume(world, [second], await _recover_on(world, second))
+        else:
+            await _resume(world, survivors, promise)
+        return
+    world.done["recovery on both"] += 1
+    await _recover_on(world, first, [second.node_id] * world.rng.randrange(2))
+    promise = await _recover_on(world, second)
+    await _start_unseen(world, [second], lambda: second.ready)
+    await _start_unseen(world, [first], lambda: first.ready or first.is_given_up)
+    if first.ready:
+        raise HistoryError("the nodes of two recoveries both serve clients")
+    world.take_out(first)
+    await _resume(world, [second], promise)
+
+
+async def _start_unseen(world: OperatorWorld, members: Sequence[SimulatedMember], done: Callable[[], bool]) -> None:
+    """Starts nodes that no client reaches yet."""
+    async with world.calm:
+        for member in members:
+            member.restart()
+        await world.until("the survivors serve or refuse to", done)
+
+
+async def lost_machines_return(world: OperatorWorld) -> None:
+    """The machines that were given up run again. At first they reach only each other, and the bucket."""
+    lost = [member for member in world.cluster.members.values() if member not in world.members]
+    async with world.calm:
+        world.simulation.links.split([member.name for member in lost], [*world.names, world.simulation.driver.name])
+        for member in lost:
+            member.restart()
+        await asyncio.sleep(world.rng.choice([3, 30]))
+        for member in lost:
+            for name in world.names:
+                for link in map(world.simulation.links.between, (member.name, name), (name, member.name)):
+                    link.tcp_blocked = link.udp_blocked = False
+        await world.until("the lost nodes stop", lambda: not any(member.up for member in lost))
+    world.done["return of lost machines"] += 1
+
+
+async def replace_machines(world: OperatorWorld) -> None:
+    while len(world.members) < 3:
+        world.add_machine()
+    await _until_three_voters(world)
+
+
+async def _until_three_voters(world: OperatorWorld) -> list[int]:
+    def voters() -> list[list[int]]:
+        nodes = (member.node for member in world.members if member.ready)
+        return [sorted(node.services.quorum.voters.ids) for node in nodes if node and node.services]
+
+    await world.until("all know three voters", lambda: list(map(len, voters())) == [3] * len(world.members))
+    return voters()[0]
+
+
+async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
+    world.done["stale survivor"] += 1
+    member.held = True
+    if member.ready and world.rng.random() < 0.25:
+        await member.stop()
+    world.take_out(member)
+    await asyncio.sleep(world.rng.uniform(3, 14))
+    if world.rng.random() < 0.35 and RecordPlace("late", 0) not in world.places:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(12):
+                await world.create("late", 2)
+                await world.applications.produce("late")
+
+
+async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMember]) -> None:
+    for member in world.members:
+        if member not in survivors:
+            world.take_out(member)
+    for member in survivors:
+        member.held = True
+        if member.ready and world.rng.random() < 0.5:
+            await member.stop()
+        world.take_out(member)
+    world.names[:] = [next(member.name for member in world.cluster.members.values() if member not in survivors)]
+    await world.pause_billing()
+    await asyncio.sleep(world.rng.uniform(1, 3))
+    world.judge.note_buckets()
+
+
+async def _resume(world: OperatorWorld, members: Sequence[SimulatedMember], promise: PlanPromise) -> None:
+    world.names[:] = [member.name for member in members]
+    for member in members:
+        member.held = False
+        if not member.up:
+            member.restart()
+    await world.check(promise)
+
+
+async def _run_on(member: SimulatedMember, command: Callable[[Runtime], Coroutine[Any, Any, T]], cut_at: int = -1) -> T:
+    """Cuts the power before the change `cut_at` of the disk. Raises `NodeDownError` then."""
+    member.kill()
+    wire = Tripwire(cut_at, member.machine.crash)
+    wire.armed = True
+    return await member.machine.run(command(wire.runtime(member.machine.boot())))
+
+
+async def _recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collection[int] = ()) -> PlanPromise:
+    """Adds --accept-loss if the command asks for it."""
+    config = BrokerConfig.of({"log.dirs": DIRECTORY})
+    accept_loss = False
+
+    async def run(*, execute: bool, cut_at: int = -1) -> RecoveryPlan | None:
+        def command(runtime: Runtime) -> Coroutine[Any, Any, RecoveryPlan | None]:
+            options = {"execute": execute, "accept_loss": accept_loss}
+            return recover_nodes(config, runtime, [DIRECTORY], kept, lambda _: None, world.tier.open, **options)
+
+        return await _run_on(member, command, cut_at)
+
+    in_bucket = await _ends_in_bucket(world)
+    try:
+        plan = await run(execute=False)
+    except RecoveryRefusedError:
+        accept_loss, in_bucket = True, {}
+        plan = await run(execute=False)
+    assert plan is not None, "a majority is lost"
+    if world.rng.random() < 0.4:
+        world.done["interrupted repair"] += 1
+        with suppress(NodeDownError):
+            await run(execute=True, cut_at=world.rng.randrange(250))
+    await run(execute=True)
+    world.done["recovery with --accept-loss" if accept_loss else "recovery"] += 1
+    return _promise_of_recovery(world, plan, in_bucket)
+
+
+async def _ends_in_bucket(world: OperatorWorld) -> dict[RecordPlace, int]:
+    """Returns the ends that a restore would have. A recovery without --accept-loss must reach them."""
+    if not world.story.tiered:
+        return {}
+    runtime = world.simulation.driver.runtime
+    request = RestoreRequest("/unused", 1, (), "", accept_loss=True, execute=False)
+    report = await restore(ObjectStore(InMemory(world.tier.bucket, runtime), runtime), runtime, request)
+    rows = (row for row in report.partitions if row.last_offset is not None)
+    return {RecordPlace(row.topic, row.partition): row.next_offset for row in rows}
+
+
+def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[RecordPlace, int]) -> PlanPromise:
+    heard = _world_time(world, plan.heard_ms / 1000)
+    parts = {RecordPlace(part.topic.name, part.index): part for part in plan.partitions}
+
+    def complete_until(topic: str) -> float:
+        fates = {part.fate for place, part in parts.items() if place.topic == topic}
+        return heard if fates <= {PartitionFate.COMPLETE} else -math.inf
+
+    def keeps(written: WrittenValue) -> bool:
+        part = parts.get(written.place)
+        if written.offset < in_bucket.get(written.place, 0):
+            return True
+        if part is None or part.fate is PartitionFate.COMPLETE:
+            return written.acknowledged_at < heard
+        return written.offset < (part.end_offset or 0) and written.acknowledged_at < heard
+
+    whole_until = min(complete_until(LEDGER), complete_until("__transaction_state"))
+    return PlanPromise(
+        world.simulation.now,
+        keeps,
+        may_split=lambda booking: booking.committed_at >= whole_until,
+        schemas_until=complete_until("_schemas"),
+        commits_until=complete_until("__consumer_offsets"),
+        skips_no_work=False,
+        lost_topics={place.topic for place in world.places if place not in parts},
+    )
+
+
+def _world_time(world: OperatorWorld, wall_seconds: float) -> float:
+    age = world.simulation.driver.runtime.clock.wall_ms() / 1000 - wall_seconds
+    return world.simulation.now - age - _CLOCKS_DIFFER
+
+
+# -- restore ----------------------------------------------------------------------------------------------------------
+
+
+async def restore_all(world: OperatorWorld) -> None:
+    """Loses all disks, and restores the cluster on a new machine."""
+    await asyncio.sleep(world.rng.uniform(0, 8))
+    await _lose_all_but(world, ())
+    member = world.cluster.join()
+    member.held = True
+    member.config["sprawl.seeds"] = ""
+
+    async def command(runtime: Runtime) -> RestoreReport:
+        request = RestoreRequest(DIRECTORY, member.node_id, (), "", accept_loss=True, execute=True)
+        runtime.files.make_dirs(DIRECTORY)
+        runtime.files.sync_dir("/")
+        return await restore(await world.tier.open(SETTINGS["sprawl.tier.url"], runtime), runtime, request)
+
+    async def run(cut_at: int = -1) -> RestoreReport:
+        member.crash()
+        member.machine.disk.wipe()
+        return await _run_on(member, command, cut_at)
+
+    if world.rng.random() < 0.4:
+        world.done["interrupted repair"] += 1
+        with suppress(NodeDownError, StoreError):
+            await run(world.rng.randrange(600))
+    report = await run()
+    if report.damages:
+        raise HistoryError(f"the bucket lacks records: {report.damages}")
+    assert report.new_cluster_id is not None, "it was carried out"
+    world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))
+    world.done["restore"] += 1
+    await _resume(world, [member], _promise_of_restore(world, report))
+
+
+def _promise_of_restore(world: OperatorWorld, report: RestoreReport) -> PlanPromise:
+    def time_of(text: str | None) -> float:
+        return -math.inf if text is None else _world_time(world, datetime.fromisoformat(text).timestamp())
+
+    rows = {RecordPlace(row.topic, row.partition): row for row in report.partitions}
+    complete_until = time_of(report.complete_until)
+
+    def keeps(written: WrittenValue) -> bool:
+        row = rows.get(written.place)
+        if row is None or row.topic in report.topics_without_backup:
+            return False
+        is_promised = row.topic in world.story.diskless or written.acknowledged_at < complete_until
+        return is_promised or row.start <= written.offset < row.next_offset
+
+    def may_split(booking: Booking) -> bool:
+        return any(
+            (named.producer_id, named.topic, named.partition) == (booking.producer_id, *part.place)
+            and named.first_offset <= part.offset <= named.last_offset
+            for named in report.split_transactions.transactions
+            for part in booking.parts
+        )
+
+    return PlanPromise(
+        world.simulation.now,
+        keeps,
+        may_split,
+        schemas_until=complete_until,
+        commits_until=-math.inf if report.commits_rewound or report.commits_drawn_back else complete_until,
+        skips_no_work=GROUP not in report.groups_that_may_skip,
+        lost_topics={place.topic for place in world.places if place not in rows},
+    )

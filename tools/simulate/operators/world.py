@@ -1,0 +1,214 @@
+"""An operator's world: a cluster, its applications, faults that never end, and the judge. Steps act on it."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+from sprawl.metadata.image import MetadataImage
+from sprawl.objects.store import ObjectStore
+from sprawl.runtime import Runtime
+from sprawl.runtime.tasks import cancel_all
+from tools.history.ledger import HistoryError
+from tools.simulate.clients import create
+from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
+from tools.simulate.faults import FaultKind, Nemesis, SimulatedFault
+from tools.simulate.objects import Bucket, InMemory
+from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications, RecordPlace
+from tools.simulate.operators.judge import OperatorJudge, PlanPromise
+from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
+from tools.simulated_runtime import Simulation
+
+Step = Callable[["OperatorWorld"], Awaitable[None]]
+SECOND_REGION: Final = "s3://second/prefix"
+NOTES: Final = "notes"
+"""A topic without a tier."""
+_SETTINGS: Final = {
+    "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
+    "replica.fetch.wait.max.ms": "2000",
+    "replica.lag.time.max.ms": "5000",
+    "broker.heartbeat.interval.ms": "1000",
+    "broker.session.timeout.ms": "4000",
+    "remote.log.manager.task.interval.ms": "500",
+    "sprawl.tier.backup.age.ms": "6000",
+    "sprawl.tier.orphan.grace.ms": "6000",
+}
+_SWEEPS_SECONDS: Final = 34.0
+"""Time from a node's start until all its sweeps have run: twice the grace time, and the wait for the tier's topic."""
+_FAULTS: Final = tuple(map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "isolation")))
+_FAULTS_OF_SEVERAL: Final = (FaultKind.ONE_WAY, FaultKind.SPLIT, FaultKind.BLACKOUT)
+_LONGEST_FAULT: Final = 5.0
+
+
+@dataclass(frozen=True, slots=True)
+class OperatorStory:
+    steps: Sequence[Step]
+    nodes: int = 3
+    replicas: int = 3
+    """Of the applications' topics; -1 for the cluster's default."""
+    min_isr: int = 2
+    tiered: bool = False
+    diskless: Sequence[str] = ()
+    """Names of topics."""
+    second_region: bool = False
+    fault_pause: float = 12.0
+    """Average seconds between two faults."""
+    settings: Mapping[str, str] = field(default_factory=dict)
+
+
+class _TwoRegions(SimulatedTier):
+    def __init__(self) -> None:
+        super().__init__()
+        self.second = Bucket("the second region")
+
+    async def open(self, url: str, runtime: Runtime) -> ObjectStore:
+        if url == SECOND_REGION:
+            return ObjectStore(InMemory(self.second, runtime), runtime)
+        return await super().open(url, runtime)
+
+
+class OperatorWorld:
+    def __init__(self, simulation: Simulation, story: OperatorStory, rng: random.Random) -> None:
+        self.simulation = simulation
+        self.story = story
+        self.rng = rng
+        self.done = Counter[str]()
+        """Things that the operator did, for the report."""
+        self.tier = _TwoRegions()
+        second = {"sprawl.tier.replica.url": SECOND_REGION} if story.second_region else {}
+        self.cluster = SimulatedCluster(
+            simulation,
+            story.nodes,
+            {**_SETTINGS, **second, **story.settings},
+            tier=self.tier if story.tiered else None,
+            settings_of=lambda node_id: {"sprawl.host": f"machine-{node_id}"},
+        )
+        self.names = [member.name for member in self.cluster.members.values()]
+        """The nodes of the present cluster. Clients know these only."""
+        self.applications = Applications(self.cluster, self.names)
+        self.judge = OperatorJudge(self.applications, (self.tier.bucket, self.tier.second), lambda: simulation.now)
+        self.nemesis = Nemesis(simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list)
+        self.calm = asyncio.Lock()
+        """No fault goes on while a step holds this lock."""
+        self.places: list[RecordPlace] = []
+        self._tasks = asyncio.TaskGroup()
+        self._running: dict[str, asyncio.Task[None]] = {}
+        self._was_repaired = False
+
+    @property
+    def members(self) -> list[SimulatedMember]:
+        return [member for member in self.cluster.members.values() if member.name in self.names]
+
+    @property
+    def image(self) -> MetadataImage | None:
+        """The newest metadata of a running node."""
+        images = (member.node.image for member in self.members if member.up and member.node is not None)
+        return max(filter(None, images), key=lambda image: image.offset, default=None)
+
+    async def run(self) -> None:
+        """Raises `HistoryError`, in a group."""
+        async with self._tasks:
+            await self._begin()
+            for step in self.story.steps:
+                await asyncio.sleep(self.rng.uniform(2, 10))
+                await step(self)
+            async with self.calm:
+                await asyncio.sleep(4)
+                await self.check()
+                await self.pause_applications()
+                if self._was_repaired and self.story.tiered:
+                    await asyncio.sleep(_SWEEPS_SECONDS)
+                    await self.judge.check(self.places, PlanPromise())
+                    self.judge.check_buckets()
+                await cancel_all(self._running.values())
+        self.cluster.stop()
+
+    async def _begin(self) -> None:
+        self.cluster.start()
+        self._spawn("service manager", self._keep_running())
+        await self.until("all nodes are ready", lambda: all(member.ready for member in self.members))
+        for topic in (ORDERS, INVOICES, LEDGER, NOTES):
+            await self.create(topic, self.story.replicas)
+        self._spawn(NOTES, self.applications.produce(NOTES))
+        self._spawn(ORDERS, self.applications.bill())
+        self._spawn(LEDGER, self.applications.book(self.rng.choice([1, 2])))
+        self._spawn("schemas", self.applications.register())
+        await asyncio.sleep(3)
+        self._spawn("faults", self._disturb(random.Random(self.rng.random())))
+
+    def _spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
+        self._running[name] = self._tasks.create_task(work)
+
+    async def pause_applications(self) -> None:
+        await cancel_all(self._running[name] for name in (NOTES, ORDERS, "schemas"))
+        self.applications.stop_booking()
+
+    async def pause_billing(self) -> None:
+        """Keeps the group's offset as it is, until the next check."""
+        await cancel_all([self._running[ORDERS]])
+
+    async def create(self, topic: str, replicas: int) -> None:
+        story, partitions = self.story, 2 if topic == LEDGER else 1
+        settings = TOPIC_SETTINGS if story.tiered and topic != NOTES else {}
+        if topic in story.diskless:
+            settings, replicas = DISKLESS_TOPIC_SETTINGS, 1
+        links = self.applications.links()
+        await create(
+            links, partitions=partitions, replicas=replicas, min_isr=story.min_isr, topic=topic, settings=settings
+        )
+        self.places += [RecordPlace(topic, index) for index in range(partitions)]
+
+    async def check(self, promise: PlanPromise | None = None) -> None:
+        """Lets the judge read everything. Without the `promise` of a repair, nothing may be lost."""
+        self._was_repaired |= promise is not None
+        promise = promise or PlanPromise()
+        self.places = [place for place in self.places if place.topic not in promise.lost_topics]
+        await self.pause_billing()
+        await self.judge.check(self.places, promise)
+        self._spawn(ORDERS, self.applications.bill())
+
+    async def until(self, goal: str, holds: Callable[[], object], seconds: float = 150.0) -> None:
+        """Raises `HistoryError`."""
+        deadline = self.simulation.now + seconds
+        while not holds():
+            if self.simulation.now > deadline:
+                endings = {member.name: member.endings[-1] for member in self.members if member.endings}
+                raise HistoryError(f"not within {seconds:g} s: {goal}; nodes ended with {endings}")
+            await asyncio.sleep(0.2)
+
+    def add_machine(self) -> SimulatedMember:
+        """Starts a node with an empty disk."""
+        member = self.cluster.join()
+        member.config["sprawl.seeds"] = ",".join(f"{name}:{PORT}" for name in self.names)
+        self.names.append(member.name)
+        member.start()
+        return member
+
+    def take_out(self, member: SimulatedMember) -> None:
+        """Cuts the power of a machine, which stays off."""
+        member.held = True
+        member.crash()
+        if member.name in self.names and len(self.names) > 1:  # clients need an address
+            self.names.remove(member.name)
+
+    async def _keep_running(self) -> None:
+        """Restarts the nodes that have stopped by themselves."""
+        while True:
+            await asyncio.sleep(1)
+            for member in self.members:
+                has_ended = member.life is not None and member.life.done() and not member.held
+                if has_ended and member.life is not None and not member.is_given_up:
+                    member.life.result()
+                    member.restart()
+
+    async def _disturb(self, rng: random.Random) -> None:
+        while True:
+            await asyncio.sleep(rng.expovariate(1 / self.story.fault_pause))
+            kind = rng.choice(_FAULTS + _FAULTS_OF_SEVERAL * (len(self.cluster.members) > 1))
+            async with self.calm:
+                await self.nemesis.run([SimulatedFault(0, rng.uniform(0.3, _LONGEST_FAULT), kind, rng.getrandbits(32))])
