@@ -18,8 +18,8 @@ from tools.earlier_version import NoHistoryError, earlier_version
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0")
-VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0"}
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c")
+VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0"}
 
 
 def versions(cluster: Cluster) -> list[str]:
