@@ -14,7 +14,9 @@ from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.controller.survivors import PartitionFate, given_up_directories
 from sprawl.controller.wanted_replicas import all_wanted
 from sprawl.metadata.image import MetadataImage
-from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
+from sprawl.node.quorum_recovery import RecoveryPlan
+from sprawl.node.stopped_nodes import RecoveryRefusedError
+from sprawl.objects.opening import open_store
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
@@ -116,14 +118,13 @@ class Disaster:
         return lost
 
     async def command(
-        self, kept: Collection[int] = (), *, wired: Callable[[Runtime], Runtime] = lambda runtime: runtime
+        self, kept: Collection[int] = (), *, accept_loss: bool = False, wired: Callable[[Runtime], Runtime] = lambda runtime: runtime
     ) -> RecoveryPlan | None:
         async def run(runtime: Runtime) -> RecoveryPlan | None:
-            async with stopped_nodes(runtime, [member.config["log.dirs"] for member in self.here]) as nodes:
-                plan = await plan_recovery(runtime, nodes, kept)
-                if plan is not None:
-                    await recover(plan)
-                return plan
+            config, tier = BrokerConfig.of({"log.dirs": DIRECTORY}), self.cluster.tier
+            directories = [member.config["log.dirs"] for member in self.here]
+            opened = open_store if tier is None else tier.open
+            return await recover_nodes(config, runtime, directories, kept, print, opened, execute=True, accept_loss=accept_loss)
 
         machine = self.survivor.machine
         return await machine.run(run(wired(machine.runtime if machine.process.alive else machine.boot())))
@@ -235,7 +236,7 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
         await disaster.survivor.stop()
         plan = await disaster.command()
         assert plan is not None
-        assert not plan.endangers_tier
+        assert not plan.obstacles
         gone = plan.with_fate(PartitionFate.NO_REPLICA)
         assert gone
         await disaster.restart(disaster.survivor)
@@ -244,32 +245,6 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
             assert part.end_offset > 50
             records = await read_whole(disaster.links, part.index, part.end_offset)
             assert records == [(offset, offset) for offset in range(part.end_offset)]
-
-    tell(story, tiered=True)
-
-
-def test_survivor_that_may_not_know_all_segments_needs_accept_loss() -> None:
-    async def story(disaster: Disaster) -> None:
-        async def command(*, accept_loss: bool) -> None:
-            machine = disaster.survivor.machine
-            runtime = machine.runtime if machine.process.alive else machine.boot()
-            config = BrokerConfig.of({"log.dirs": DIRECTORY})
-            await machine.run(
-                recover_nodes(config, runtime, [DIRECTORY], (), lines.append, execute=True, accept_loss=accept_loss)
-            )
-
-        lines: list[str] = []
-        await disaster.begin(settings=dict(TOPIC_SETTINGS))
-        await until(lambda: "__sprawl_tier" in disaster.image.topics)
-        await disaster.survivor.stop()
-        disaster.names.remove("n1")
-        await disaster.until_more_is_acknowledged()
-        await disaster.stop_producers()
-        disaster.lose_all_but(disaster.survivor)
-        with pytest.raises(RecoveryRefusedError, match=r"__sprawl_tier may lack records.*add --accept-loss"):
-            await command(accept_loss=False)
-        await command(accept_loss=True)
-        assert lines[-1].startswith("The survivors are the cluster now"), "the refusal left all to recover"
 
     tell(story, tiered=True)
 
@@ -308,7 +283,9 @@ def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
             assert 1 not in quorum_of(lost[0]).voters.ids
         else:
             disaster.lose_all_but(disaster.survivor)
+        disaster.world.links.isolate("n1")
         await disaster.command()
+        disaster.world.links.heal()
         await disaster.restart(disaster.survivor)
         epoch = quorum_of(disaster.survivor).epoch
         for member in () if went_on else lost:

@@ -8,24 +8,20 @@ one. Before that step the bucket shows no change; after it only local files are 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from crc32c import crc32c
-
+from sprawl.admin.restored_groups import RestoredGroups, restore_groups
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
-from sprawl.contract.fields import with_fields
-from sprawl.contract.restore import DrawnBack, RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
-from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
-from sprawl.groups.requests import StoredGroup
+from sprawl.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
 from sprawl.metadata import records as metadata_records
-from sprawl.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem, above_lost_schemas
+from sprawl.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem
 from sprawl.metadata.features import INITIAL
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
@@ -33,16 +29,16 @@ from sprawl.registry.state import RegistryState
 from sprawl.registry.stored_records import parse_stored, read_batch
 from sprawl.runtime import Runtime
 from sprawl.storage.directories import partition_directories
-from sprawl.tiers.backup import ClusterBody, FutureBackup, GroupsBody
+from sprawl.tiers.backup import ClusterBody, FutureBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
-from sprawl.tiers.manifest import BadSegment, Manifest
-from sprawl.tiers.restorable import read_restorable
+from sprawl.tiers.manifest import BadSegment
+from sprawl.tiers.restorable import read_manifest, read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
-from sprawl.tiers.restore_adoption import adopt, marker_etag
+from sprawl.tiers.restore_adoption import adopt, inherit, marker_etag
 from sprawl.tiers.restore_directory import Restored, build_directory, restored_settings
+from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transactions, find_moment
 from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
-from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.identifiers import new_uuid, text_of
 from sprawl_protocol.records import headers
 
@@ -60,6 +56,7 @@ class RestoreRequest:
     """Id of the cluster that made the backup; empty: the cluster that owns the bucket."""
     accept_loss: bool
     execute: bool
+    newest_offsets: bool = False
 
 
 async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest) -> RestoreReport:
@@ -69,26 +66,32 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
         etag = await marker_etag(store)
     except NotFound:
         raise ClusterRefusedError(f"{store.url} is no cluster's place. Check bucket and prefix", NOT_FOUND) from None
-    backup = _with_unused_schema_ids(await read_backup(store, request.cluster_id))
-    metadata = _metadata_of(backup.cluster)
+    recovery_id, now_ms = new_recovery_id(runtime.token_bytes), runtime.clock.wall_ms()
+    backup = _with_unused_ids(await read_backup(store, request.cluster_id), recovery_id)
+    metadata = _metadata_of(backup.cluster) + ClusterRecovery(
+        recovery_id, now_ms, backup.cluster.next_producer_id
+    ).records(0)
     there = await read_restorable(store, backup, await list_segments(store))
     plan = there.plan
-    now_ms = runtime.clock.wall_ms()
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
+    plan = leave_out(plan, damages)
+    moment = find_moment(plan, has_journals=there.has_journals)
+    doubtful, unread = ([], []) if moment is None else await find_doubtful_transactions(store, plan, moment)
+    damages += unread
     lost = [*there.unreadable.values(), *(damage.what for damage in damages)]
     lost += [f"{gap.name}, offsets {gap.loss}" for gap in there.gaps]
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:
         raise _damaged(lost)
     plan = leave_out(plan, damages)
-    ends = {
-        (restored.topic.name, partition.index): partition.end
-        for restored in plan.topics
-        for partition in restored.partitions
-    }
-    groups = restore_groups(backup.groups, ends, now_ms)
-    report = _summary(plan, groups, lost, 1 + len(request.others))
+    parts = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
+    logs = {(topic.name, partition.index): range(partition.start, partition.end) for topic, partition in parts}
+    groups = restore_groups(
+        plan.backup, logs, None if moment is None else moment.time_ms, now_ms, newest=request.newest_offsets
+    )
+    report = _summary(plan, groups, moment, lost, 1 + len(request.others))
+    report.split_transactions.transactions = doubtful
     report.setting_notes = restored_settings(plan).report
     report.grown_topics = list(there.grown_topics)
     report.state = [_state_row(item, plan) for item in CLUSTER_STATE if _had(item, backup.cluster)]
@@ -103,21 +106,32 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
             await build_directory(runtime, draft, plan, restored)
         finally:
             os.umask(before)
-        await adopt(store, plan, cluster_id, request.node_id, groups.records, etag=etag, now_ms=now_ms)
+        used = {backed.segment.id for _, partition in parts for backed in partition.segments}
+        ends = {(topic.id, partition.index): partition.end for topic, partition in parts}
+        is_whole = not lost and not request.cluster_id  # or else a journal may have other records below these ends
+        await inherit(store, recovery_id, there, used, ends if is_whole else {})
+        await adopt(
+            store, plan, cluster_id, request.node_id, groups.records, etag=etag, recovery_id=recovery_id, now_ms=now_ms
+        )
         _move_up(runtime, draft, request.data_dir)
         report.new_cluster_id = cluster_id
     return report
 
 
-def _with_unused_schema_ids(backup: Backup) -> Backup:
-    """Raises the floor of schema ids, because records may name schemas that are newer than the backup."""
-    state, batches = RegistryState(), backup.schemas or b""
+def _with_unused_ids(backup: Backup, recovery_id: str) -> Backup:
+    cluster = backup.cluster
+    floor = above_lost_schemas(max(cluster.schema_id_floor, highest_schema_id(backup.schemas or b"")), recovery_id)
+    next_id = above_lost_producers(cluster.next_producer_id, recovery_id)
+    return replace(backup, cluster=replace(cluster, schema_id_floor=floor, next_producer_id=next_id))
+
+
+def highest_schema_id(batches: bytes) -> int:
+    state = RegistryState()
     for position, header in headers(batches):
         for record in () if header.is_control else read_batch(batches, position):
             with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # no registry wrote it
                 state.apply(bytes(record.key or b""), parse_stored(bytes(record.value or b"null")))
-    floor = above_lost_schemas(max([backup.cluster.schema_id_floor, *state.max_ids.values()]))
-    return replace(backup, cluster=replace(backup.cluster, schema_id_floor=floor))
+    return max(state.max_ids.values(), default=0)
 
 
 def _metadata_of(cluster: ClusterBody) -> list[metadata_records.MetadataRecord]:
@@ -166,10 +180,7 @@ async def _producers(store: ObjectStore, plan: RestorePlan) -> tuple[dict[TopicI
             last, key = partition.segments[-1], (topic.topic.id, partition.index)
             name = object_name(*key, last.segment) + MANIFEST
             try:
-                raw = await store.get(name)
-                if crc32c(raw) != last.segment.manifest_crc32c:
-                    raise BadSegment("wrong checksum")
-                manifest = Manifest.parse(raw)
+                manifest = await read_manifest(store, key, last.segment)
             except (BadSegment, Corrupt) as problem:
                 damages.append(Damage(key, last.segment.id, f"{name} is damaged: {problem}"))
                 continue
@@ -190,7 +201,9 @@ def _move_up(runtime: Runtime, draft: str, directory: str) -> None:
 # -- what is shown ---------------------------------------------------------------------------------------------
 
 
-def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], nodes: int) -> RestoreReport:
+def _summary(
+    plan: RestorePlan, groups: RestoredGroups, moment: RestoreMoment | None, damages: list[str], nodes: int
+) -> RestoreReport:
     backup = plan.backup
     partitions = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     times = [backup.extents_ms.get((topic.id, partition.index)) for topic, partition in partitions]
@@ -207,6 +220,10 @@ def _summary(plan: RestorePlan, groups: RestoredGroups, damages: list[str], node
         groups=len(groups.groups),
         unreadable_group_records=groups.unreadable,
         commits_drawn_back=groups.drawn_back,
+        moment=_time_text(moment.time_ms) if moment is not None and moment.time_ms else None,
+        moment_set_by=None if moment is None else moment.partition,
+        commits_rewound=groups.rewound,
+        groups_that_may_skip=sorted(groups.may_skip),
         damages=damages,
         partitions=[
             _row(topic.name, min(topic.replicas, nodes), topic.replicas, partition, time_ms)
@@ -269,66 +286,3 @@ def _row(
         missing=[str(loss) for loss in partition.losses],
         known_until=_time_text(time_ms),
     )
-
-
-@dataclass(frozen=True, slots=True)
-class RestoredGroups:
-    records: Mapping[int, list[tuple[bytes, bytes]]]
-    """Records by partition of the topic."""
-    groups: tuple[str, ...]
-    drawn_back: tuple[DrawnBack, ...]
-    unreadable: int
-    """Records of unknown kinds, or damaged."""
-
-
-def restore_groups(
-    sections: Mapping[int, GroupsBody], ends: Mapping[tuple[str, int], int], now_ms: int
-) -> RestoredGroups:
-    """Restores committed offsets of groups from backed-up records of `__consumer_offsets`.
-
-    No group has members afterwards. Offsets expire as if they had been committed now. `ends`: of each restored
-    partition, by topic and number.
-    """
-    records: dict[int, list[tuple[bytes, bytes]]] = {}
-    groups: set[str] = set()
-    drawn: list[DrawnBack] = []
-    unreadable = 0
-    for index, body in sorted(sections.items()):
-        kept = records[index] = []
-        for key, value in body.records:
-            try:
-                decoded = decode(key, value)
-            except ProtocolError:
-                decoded = None
-            if decoded is None:
-                unreadable += 1
-                continue
-            if isinstance(decoded, OffsetRecord):
-                end = ends.get((decoded.topic, decoded.partition))
-                if end is None or decoded.committed is None:
-                    continue  # of a topic that is gone
-                if decoded.committed.offset > end:
-                    drawn.append(
-                        DrawnBack(decoded.group_id, decoded.topic, decoded.partition, decoded.committed.offset, end)
-                    )
-                record = with_fields(decoded, committed=_now(decoded.committed, end, now_ms))
-                packed, encoded = encode(record)
-            elif not isinstance(decoded, GroupRecord):
-                continue  # members of the consumer protocol join again, and only offsets outlive them
-            else:
-                stored = None if decoded.stored is None else _empty(decoded.stored, now_ms)
-                packed, encoded = encode(GroupRecord(decoded.group_id, stored))
-            if encoded is not None:
-                groups.add(decoded.group_id)
-                kept.append((packed, encoded))
-    return RestoredGroups(records, tuple(sorted(groups)), tuple(drawn), unreadable)
-
-
-def _now(committed: CommittedOffset, end: int, now_ms: int) -> CommittedOffset:
-    kept = replace(committed, committed_ms=now_ms, expires_ms=None)
-    # The leader epoch of lost records is not known.
-    return kept if committed.offset <= end else replace(kept, offset=end, leader_epoch=-1)
-
-
-def _empty(stored: StoredGroup, now_ms: int) -> StoredGroup:
-    return replace(stored, protocol_name=None, leader=None, since_ms=now_ms, members=())

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from typing import Final
 
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
@@ -123,11 +124,25 @@ def table_late(watch: WatchedNode) -> Conditions:
 
     - **The node has too little CPU time**: write the table on another machine. Set `sprawl.table.mode=off` on the
       topic, and run `sprawl-admin table run orders --to s3://bucket/prefix` there.
-    - **After an unclean election**, the table stops, because it may have records that the topic lost. To delete
-      their rows and continue, set `unclean.leader.election.enable=true` on the topic.
+    - **After an unclean election, a recovery or a restore**, the table stops if it has records that the topic lost. To
+      delete their rows and continue, set `unclean.leader.election.enable=true` on the topic.
     """
     tables = watch.services.tables.service
     for topic, (seconds, target) in () if tables is None else tables.lags().items():
         if seconds > _LATE_TABLE_FACTOR * target:
             cause = f"records of {topic} have waited for {duration_text(seconds)} to be in its table"
             yield ActiveCondition(Subject.topic(topic), seconds, cause, "see the node's log")
+
+
+@AlertKind("SprawlFormerObjectsKept", Level.WARNING)
+def former_objects_kept(watch: WatchedNode) -> Conditions:
+    """A bucket has objects from before a recovery or a restore that the cluster does not use. They may have records
+    that the cluster has lost, so nothing deletes them: neither retention, nor the erasure of a key. Save what you need,
+    and [release them](tiers.md#objects-of-the-former-cluster)."""
+    tier = watch.services.tiers.service
+    kept = {} if tier is None else {url: former.listed for url, former in tier.former.items() if former.listed}
+    if rows := [row for listed in kept.values() for row in listed]:
+        count, contents = sum(row.objects for row in rows), sorted({row.content for row in rows})
+        cause = f"{count} objects of the former cluster are kept in {' and '.join(kept)}, from {some_names(contents)}"
+        command = f"sprawl-admin tier release --from {shlex.quote(next(iter(kept)))}"
+        yield ActiveCondition(THIS_NODE, count, cause, "save what you need, then release them", command)

@@ -10,7 +10,7 @@ from sprawl.contract.fields import Omittable
 
 
 class DrawnBack(Struct):
-    """A committed offset, moved back to the end of its restored log so that the group skips no new records."""
+    """A committed offset, moved back so that the group skips no records."""
 
     group: str
     topic: str
@@ -19,10 +19,22 @@ class DrawnBack(Struct):
     restored: int
 
 
+class DoubtfulTransactions(Struct):
+    """Transactions of one producer in one partition, whose records in other partitions may be lost."""
+
+    producer_id: int
+    topic: str
+    partition: int
+    count: int
+    first_offset: int
+    last_offset: int
+
+
 class SplitTransactions(Struct):
     after: str | None
     message: str
     advice: str
+    transactions: Sequence[DoubtfulTransactions] = ()
 
 
 class RestoredStateRow(Struct):
@@ -66,3 +78,11 @@ class RestoreReport(Struct):
     """The rules of topics that restored settings break, each with its adjustment."""
     grown_topics: Sequence[str] = ()
     state: Sequence[RestoredStateRow] = ()
+    moment: str | None = None
+    """The last time at which all backed-up topics were complete. None if that is unknown, or no record is lost."""
+    moment_set_by: str | None = None
+    """The partition that was complete for the shortest time. None if no record is lost."""
+    commits_rewound: Sequence[DrawnBack] = ()
+    """Offsets that return to the moment. Their groups read the records between again."""
+    groups_that_may_skip: Sequence[str] = ()
+    """Groups that keep a later offset, so that results of their work may be lost."""

@@ -43,6 +43,15 @@ class TierFinding(Diagnosis, frozen=True, kw_only=True):
     last_offset: int | None = None
 
 
+class KeptObjects(Struct, frozen=True):
+    """Objects from before a recovery or a restore, which the cluster does not use."""
+
+    prefix: str
+    content: str
+    objects: int
+    bytes: int
+
+
 class BucketSummary(Struct, frozen=True):
     url: str
     cluster_id: str

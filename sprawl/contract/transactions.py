@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from msgspec import UNSET, Struct
 
+from sprawl.contract.calls import NodeCall, NoQuery
 from sprawl.contract.fields import Omittable
 
 
@@ -47,3 +50,7 @@ class HangingTransaction(Struct):
     producer: int
     epoch: int
     idle_ms: int
+
+
+UNFINISHED_PRODUCERS: Final = NodeCall[NoQuery, dict[int, list[int]]]("unfinished-producers")
+"""Ids of the producers with an open or decided transaction, for each loaded partition of `__transaction_state`."""

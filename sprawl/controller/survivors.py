@@ -6,7 +6,7 @@ Pure: the newest image of the survivors and their replicas in, the next image an
 - Each partition keeps only its surviving replicas, so that it takes records at once. A note has the former number of
   replicas, until new nodes have them (`wanted_replicas.py`).
 - The lost voters may have committed records that no survivor has. So every counter that they may have raised skips
-  ahead: the quorum's epoch and offset, leader epochs, producer ids.
+  ahead (`metadata/recoveries.py`).
 
 Notes are stored like those of deleted topics, so that earlier versions carry them without effect.
 """
@@ -14,17 +14,20 @@ Notes are stored like those of deleted topics, so that earlier versions carry th
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum, auto
+from functools import partial
 from typing import Final
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.controller.leadership import all_partitions
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, former_replicas_of
-from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, schema_id_floor
+from sprawl.metadata.cluster_state import floor_record, schema_id_floor
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import (
-    SCHEMAS_TOPIC,
+    ConfigKind,
     MetadataImage,
     Move,
     PartitionImage,
@@ -40,8 +43,15 @@ from sprawl.metadata.records import (
     MetadataBatch,
     MetadataRecord,
     PartitionChangeRecord,
-    ProducerIdsRecord,
     UnregisterBrokerRecord,
+)
+from sprawl.metadata.recoveries import (
+    LEADER_EPOCHS_SKIPPED,
+    QUORUM_EPOCHS_SKIPPED,
+    QUORUM_OFFSETS_SKIPPED,
+    ClusterRecovery,
+    above_lost_schemas,
+    recoveries_of,
 )
 from sprawl.metadata.voters import ReplicaKey
 from sprawl.raft.history import image_after
@@ -51,10 +61,6 @@ _GIVEN_UP: Final = Notes("given up directories", key_type=str, value_type=int)
 """Has the id of a directory as key, and the id of its node as value."""
 _RECOVERED: Final = Notes("recovered machine", key_type=int, value_type=bool)
 """Has the ids of the nodes on the machine of the last recovery as keys."""
-_EPOCHS_SKIPPED: Final = 100_000
-_OFFSETS_SKIPPED: Final = 100_000_000
-_LEADER_EPOCHS_SKIPPED: Final = 1_000
-_PRODUCER_IDS_SKIPPED: Final = 1_000_000
 
 LogEnds = Mapping[int, tuple[int, int]]
 """The last leader epoch and the end offset of the surviving logs of one partition, by node."""
@@ -62,8 +68,9 @@ LogEnds = Mapping[int, tuple[int, int]]
 
 class PartitionFate(Enum):
     COMPLETE = auto()
+    """As of the survivors' last contact with a controller."""
     MAY_LACK_RECORDS = auto()
-    """No surviving replica was in sync."""
+    """No surviving replica was in sync, or the bucket shows that the log went on."""
     NO_REPLICA = auto()
     """The partition begins anew on a survivor."""
 
@@ -121,12 +128,20 @@ def image_before_failed_stop(
 class SurvivingPartition:
     topic: TopicImage
     index: int
+    leader_epoch: int
+    """After the recovery."""
     fate: PartitionFate
     replicas: tuple[int, ...]
     eligible: tuple[int, ...]
     """The replicas that may lead first."""
     end_offset: int | None = None
     """The first offset that a partition with a loss lacks; None if only a node of another machine knows it."""
+    from_bucket: int = 0
+    """Number of offsets that only the bucket had."""
+
+    def ending_at(self, end_offset: int, from_bucket: int = 0) -> SurvivingPartition:
+        fate = PartitionFate.MAY_LACK_RECORDS if self.fate is PartitionFate.COMPLETE else self.fate
+        return replace(self, fate=fate, end_offset=end_offset, from_bucket=from_bucket)
 
     @property
     def key(self) -> TopicIdPartition:
@@ -134,35 +149,48 @@ class SurvivingPartition:
 
 
 def surviving_partitions(
-    image: MetadataImage, survivors: Survivors, ends: Mapping[TopicIdPartition, LogEnds]
+    image: MetadataImage,
+    survivors: Survivors,
+    ends: Mapping[TopicIdPartition, LogEnds],
+    epochs: Mapping[TopicIdPartition, int],
 ) -> Iterator[SurvivingPartition]:
-    """`ends` has the partitions without a complete replica."""
+    """`ends`: of the logs on this machine. `epochs`: the leader epochs that the bucket knows."""
     homes = sorted(survivors.here)
     for number, (topic, partition) in enumerate(all_partitions(image)):
         index, holders = partition.index, survivors.holders(topic, partition)
         home = (homes[number % len(homes)],)
         logs = ends.get((topic.id, index), {})
+        known = [partition.leader_epoch, epochs.get((topic.id, index), 0), *(epoch for epoch, _ in logs.values())]
+        surviving = partial(SurvivingPartition, topic, index, max(known) + LEADER_EPOCHS_SKIPPED)
         if topic_settings(image, topic.name).is_diskless:
-            yield SurvivingPartition(topic, index, PartitionFate.COMPLETE, home, ())
+            yield surviving(PartitionFate.COMPLETE, home, ())
         elif complete := survivors.complete(topic, partition):
             # The former leader also has the records that were acknowledged with acks=1.
             leader = (survivors.before_stop.partition(topic.id, index) or partition).leader
             eligible = (leader,) if leader in complete else complete
-            yield SurvivingPartition(topic, index, PartitionFate.COMPLETE, holders, eligible)
+            yield surviving(PartitionFate.COMPLETE, holders, eligible)
         elif logs:
             longest = max(logs, key=logs.__getitem__)
             fate = PartitionFate.MAY_LACK_RECORDS
-            yield SurvivingPartition(topic, index, fate, holders, (longest,), logs[longest][1])
+            yield surviving(fate, holders, (longest,), logs[longest][1])
         elif holders:
-            yield SurvivingPartition(topic, index, PartitionFate.MAY_LACK_RECORDS, holders, holders)
+            yield surviving(PartitionFate.MAY_LACK_RECORDS, holders, holders)
         else:
-            yield SurvivingPartition(topic, index, PartitionFate.NO_REPLICA, home, home, 0)
+            yield surviving(PartitionFate.NO_REPLICA, home, home, 0)
 
 
 def recovered_image(
-    image: MetadataImage, here: Set[int], lost: Collection[ReplicaKey], partitions: Collection[SurvivingPartition]
+    image: MetadataImage,
+    here: Set[int],
+    lost: Collection[ReplicaKey],
+    partitions: Collection[SurvivingPartition],
+    recovery: ClusterRecovery,
+    highest_schema_id: int,
+    reached: tuple[int, int],
 ) -> MetadataImage:
-    """Returns the first image of the survivors' cluster. All brokers are fenced, and no partition has a leader yet."""
+    """Returns the first image of the survivors' cluster. All brokers are fenced, and no partition has a leader yet.
+
+    `reached`: the highest epoch and offset of the metadata that the bucket shows."""
     records: list[MetadataRecord] = [_GIVEN_UP.put(text_of(key.directory_id), key.node_id) for key in lost]
     for broker in image.brokers.values():
         if ReplicaKey(broker.id, image.only_directory(broker.id)) in lost:
@@ -173,11 +201,27 @@ def recovered_image(
     records += [_RECOVERED.put(node, True) for node in sorted(here)]
     records += _notes_of_replicas(image, partitions)
     records += [_change(image, partition) for partition in partitions]
-    next_id = image.next_producer_id + _PRODUCER_IDS_SKIPPED
-    records.append(ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=next_id))
-    if any(part.topic.name == SCHEMAS_TOPIC and part.fate is not PartitionFate.COMPLETE for part in partitions):
-        records.append(floor_record(above_lost_schemas(schema_id_floor(image))))
-    return apply(image, records, offset=image.offset + _OFFSETS_SKIPPED, epoch=image.epoch + _EPOCHS_SKIPPED)
+    records += recovery.records(len(recoveries_of(image)))
+    records.append(floor_record(above_lost_schemas(max(schema_id_floor(image), highest_schema_id), recovery.id)))
+    epoch = max(image.epoch, reached[0]) + QUORUM_EPOCHS_SKIPPED
+    return apply(image, records, offset=max(image.offset, reached[1]) + QUORUM_OFFSETS_SKIPPED, epoch=epoch)
+
+
+def partitions_crc32c(image: MetadataImage) -> int:
+    return crc32c(
+        b"".join(sorted(b"%s%d," % (topic.id.bytes, len(topic.partitions)) for topic in image.topics.values()))
+    )
+
+
+def went_on_without(recovery: ClusterRecovery, image: MetadataImage) -> bool:
+    """Returns True if the metadata of a kept node shows partitions or records that the recovered node may lack."""
+    if (image.epoch, image.offset) <= recovery.position:
+        return False
+    source = image.brokers.get(recovery.node_id)
+    if source is None or source.fenced or partitions_crc32c(image) != recovery.partitions_crc32c:
+        return True
+    replicated = (partition for _, partition in all_partitions(image) if source.id in partition.replicas)
+    return not source.shutting_down and any(source.id not in partition.isr for partition in replicated)
 
 
 def _notes_of_replicas(image: MetadataImage, partitions: Collection[SurvivingPartition]) -> list[MetadataRecord]:
@@ -197,7 +241,7 @@ def _change(image: MetadataImage, part: SurvivingPartition) -> PartitionChangeRe
         topic_id=part.topic.id,
         partition_id=part.index,
         leader=NO_LEADER,
-        leader_epoch=before.leader_epoch + _LEADER_EPOCHS_SKIPPED,
+        leader_epoch=part.leader_epoch,
         leader_recovery_state=0,
         replicas=list(part.replicas),
         directories=[

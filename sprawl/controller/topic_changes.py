@@ -6,6 +6,7 @@ and error codes, in Kafka's order. `topic_rules/gate.py` judges each outcome.
 
 from __future__ import annotations
 
+from sprawl.metadata.recoveries import above_lost_schemas
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -20,7 +21,7 @@ from sprawl.controller.topic_rules import delays, diskless
 from sprawl.controller.topic_rules.gate import admit, without_repeated_defaults
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
-from sprawl.metadata.cluster_state import above_lost_schemas, floor_record, schema_id_floor
+from sprawl.metadata.cluster_state import floor_record, schema_id_floor
 from sprawl.metadata.delta import apply, metric_name
 from sprawl.metadata.image import (
     INTERNAL_TOPICS,

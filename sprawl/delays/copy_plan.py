@@ -39,6 +39,8 @@ class CopyProgress:
     @classmethod
     def parse(cls, start: int, text: str) -> Self:
         """`start` and `text`: a committed offset and its metadata. Raises `ValueError`."""
+        if not text:  # a restore has gone back before the first commit
+            return cls(start, start)
         read, due_ms, order, epoch, early = map(int, text.split()[:5])  # later versions may add numbers
         return cls(start, read, DuePlace(due_ms, order), epoch, early)
 

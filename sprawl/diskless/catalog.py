@@ -5,7 +5,7 @@ A diskless partition is its tier segments and one section of one journal. `spraw
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -61,3 +61,13 @@ class PartitionCatalog(Protocol):
         """Returns False if nobody will read the section's records below `end_offset` again.
 
         Recent records count also after DeleteRecords: their producers may repeat them to the next leader."""
+
+
+class FormerJournals(Protocol):
+    """Keeps the journals of a former cluster, after a recovery or a restore. See `tiers/former_objects.py`."""
+
+    def recovery_id(self) -> str: ...
+
+    async def kept(self, ids: Collection[str]) -> frozenset[str]: ...
+
+    async def check_owner(self) -> None: ...

@@ -24,7 +24,7 @@ from typing import Any, Final
 from uuid import UUID
 
 from sprawl.config.topics import TopicConfig
-from sprawl.diskless.catalog import LeaderReplaced, PartitionCatalog, PartitionStanding
+from sprawl.diskless.catalog import FormerJournals, LeaderReplaced, PartitionCatalog, PartitionStanding
 from sprawl.diskless.objects import BadJournalObject, JournalPart
 from sprawl.diskless.replica import DisklessReplica
 from sprawl.diskless.sections import JournalSection
@@ -134,6 +134,7 @@ class DisklessPartitions:
         limits: JournalLimits,
         delete_seconds: float,
         sweep_seconds: float,
+        former: FormerJournals,
         others: JournalNames | None = None,
     ) -> None:
         """`delete_seconds`: time for which unneeded objects stay. `sweep_seconds`: time between two deletions of former
@@ -149,6 +150,7 @@ class DisklessPartitions:
         self._limits = limits
         self._delete_seconds = delete_seconds
         self._sweep_seconds = sweep_seconds
+        self._former = former
         self._others = others
         self._partitions = partitions
         self._tails = JournalTails(store.lane(JOURNAL_POLICY))  # so that new records do not wait for these reads
@@ -173,7 +175,8 @@ class DisklessPartitions:
         return self._former_puts + self.writer.puts
 
     def _new_writer(self) -> JournalWriter:
-        journal = f"{self._broker.node_id}-{self._broker.epoch()}-{self._runtime.token_bytes(4).hex()}"
+        digits = self._former.recovery_id() + self._runtime.token_bytes(4).hex()
+        journal = f"{self._broker.node_id}-{self._broker.epoch()}-{digits}"
         return JournalWriter(journal, self._store, self._runtime, self._limits, self._broker.until_sure)
 
     async def run(self) -> None:
@@ -287,6 +290,8 @@ class DisklessPartitions:
                     continue
                 if self._others is not None:
                     named |= await self._others()
+                named |= await self._former.kept(journals)
+                await self._former.check_owner()
                 deleted = await sweep(self._store, journals, named, owner_of, now_ms, grace_ms)
                 if deleted:
                     log_.info("deleted %d objects of former journals", deleted)

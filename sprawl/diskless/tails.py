@@ -291,6 +291,7 @@ class LeftRecords:
     """Time at which the store got the last of them."""
     undecided: Mapping[int, range] = field(default_factory=dict)
     """Offsets of the transactions without a marker, by producer id. Empty if only headers were read."""
+    has_transactions: bool = False
 
 
 async def find_left_records(
@@ -353,6 +354,8 @@ async def _left_in(
                     part.leader_epoch,
                     listed.keys[key_of(journal, number)],
                     _undecided({} if known is None else known.undecided, data),
+                    (known is not None and known.has_transactions)
+                    or any(each.is_transactional for _, each in headers(data)),
                 )
                 sections[part.section] = ((part.topic_id, part.partition), left)
     return list(sections.values())

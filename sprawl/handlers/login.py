@@ -141,7 +141,9 @@ class LoginHandlers(ApiHandlers):
         except LoginRefused as problem:
             login.fail()
             self._count(context.listener, login.mechanism, "refused")
-            refusal = SaslAuthenticateResponse(error_code=problem.code, error_message=str(problem))
+            refusal = SaslAuthenticateResponse(
+                error_code=problem.code, error_message=str(problem), auth_bytes=problem.reply
+            )
             if login.required:
                 raise await self._refused(context, str(problem), refusal) from None
             self._log(context.client_host, str(problem))

@@ -67,6 +67,7 @@ class NodeLogins:
             return PeerExchange(
                 PeerServerHandshake(self._me, self._secret, nonce, certificate_hash, can_encrypt=can_encrypt),
                 self._admit,
+                bytes if self._given_up is None else self._given_up.history,
             )
         if mechanism == GOSSIP_MECHANISM:
             push_pull = self._push_pull(connection.client_host)
@@ -80,9 +81,9 @@ class NodeLogins:
         if self._given_up is not None:
             await self._given_up.known.wait()
             try:
-                self._given_up.check(peer)
+                self._given_up.check_client(peer)
             except PeerGivenUp as refused:
-                raise LoginRefused(str(refused), GIVEN_UP) from refused
+                raise LoginRefused(str(refused), GIVEN_UP, self._given_up.history()) from refused
         return AuthenticatedClient(Principal("Node", str(peer.node_id)), peer)
 
     async def _encrypted(self, connection: RequestContext) -> bytes:
@@ -101,7 +102,8 @@ class NodeLogins:
 
 
 class PeerExchange:
-    def __init__(self, handshake: PeerServerHandshake, admit: Admit) -> None:
+    def __init__(self, handshake: PeerServerHandshake, admit: Admit, history: Callable[[], bytes]) -> None:
+        self._history = history
         self._admit = admit
         self._handshake = handshake
 
@@ -110,7 +112,8 @@ class PeerExchange:
         try:
             if not self._handshake.begun:
                 return SaslReply(self._handshake.challenge(message))
-            return SaslReply(b"", await self._admit(self._handshake.accept(message)))
+            client = await self._admit(self._handshake.accept(message))
+            return SaslReply(self._history(), client)
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
 

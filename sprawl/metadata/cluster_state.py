@@ -25,8 +25,6 @@ from sprawl.metadata.snapshots import records_of_image
 
 _SCHEMA_IDS: Final = Notes("schema ids", key_type=str, value_type=int)
 _FLOOR: Final = "floor"
-_SCHEMA_IDS_SKIPPED: Final = 1_000_000
-_LARGEST_SCHEMA_ID: Final = 2**31 - 1
 
 
 class AfterRestore(StrEnum):
@@ -184,11 +182,6 @@ def lost_names(image: MetadataImage) -> dict[str, tuple[str, ...]]:
 def schema_id_floor(image: MetadataImage) -> int:
     """Returns the id above which new schemas are numbered. Records may still name the ids of schemas that are lost."""
     return _SCHEMA_IDS.get(image, _FLOOR) or 0
-
-
-def above_lost_schemas(highest_known: int) -> int:
-    """Returns a floor that also skips the ids of schemas which were registered after the highest known one."""
-    return min(highest_known + _SCHEMA_IDS_SKIPPED, (highest_known + _LARGEST_SCHEMA_ID) // 2)
 
 
 def floor_record(floor: int) -> MetadataRecord:

@@ -16,16 +16,16 @@ import logging
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 
 from sprawl import __version__
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secret_in
+from sprawl.config.topics import Durability
 from sprawl.contract.nodes import HANDOVER_SECONDS
 from sprawl.controller.controller_client import ServeHere
-from sprawl.controller.survivors import given_up_directories
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.members import GossipMember
 from sprawl.handlers.api_versions import ApiVersionsHandlers
@@ -41,8 +41,10 @@ from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import call_absent_brokers, know_peers, meet_seeds
+from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.raft.bootstrap import Bootstrap
+from sprawl.raft.last_contact import note_contacts
 from sprawl.raft.metadata_log import MetadataLog, metadata_topic_config
 from sprawl.raft.quorum import MetadataQuorum, QuorumDependencies
 from sprawl.raft.replica import SnapshotPolicy
@@ -59,7 +61,6 @@ from sprawl.security.scram import TokenPasswords
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.write_ahead import LAP_BYTES
 from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
-from sprawl.wire.given_up import GivenUpNodes
 from sprawl.wire.node_encryption import NodeEncryption
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.api import ApiKey
@@ -77,10 +78,11 @@ _BOOT_ID = "boot_id"
 _CLOCK = "clock"
 GIVEN_UP_KEY = "given_up_by"
 """Name in the state of a node that its cluster has given up. The value is the id of the node that said so."""
-_GIVEN_UP = (
-    "node {} has given up this node with `sprawl recover-quorum`, and the cluster went on without it. Move the data "
-    "directory away, and join with an empty one. `sprawl-admin topic import` reads the records of the old directory"
-)
+_GIVEN_UP_REASON = "given_up_because"
+RECOVERING_KEY = "recovering_to_epoch"
+"""Name in the state of a node whose logs `recover-quorum` is changing."""
+SETTINGS_KEY = "settings_for_recovery"
+"""Name in the state for the settings that `recover-quorum` needs, because operators run it without them."""
 _NO_CONTROLLER = (
     "waiting for the controller: start voters until a majority runs, or repair the network between them and this "
     "node. If most voters are lost for good, stop this node and run `sprawl recover-quorum`"
@@ -209,10 +211,7 @@ class BrokerNode:
         encryption: NodeEncryption | None = None
         if runtime.network.encrypts:
             encryption = NodeEncryption(lambda: self._listeners.tls_for_nodes, self._speaks_tls)
-        given_up = GivenUpNodes(
-            lambda: () if self._quorum is None else given_up_directories(self._quorum.image),
-            lambda peer: self._stop_for_good(state, peer),
-        )
+        given_up = RecoveryGuard(me, runtime.clock, lambda: self._quorum, partial(self._stop_for_good, state))
         node_logins = NodeLogins(
             me,
             secret,
@@ -261,9 +260,15 @@ class BrokerNode:
         self._run(_completed(logs.failed), "the watch of the logs")
         if GIVEN_UP_KEY in state:  # only now, because an import needs the records of the write-ahead log in segments
             self.is_given_up = True
-            raise OSError(_GIVEN_UP.format(state[GIVEN_UP_KEY]))
+            raise OSError(state.get(_GIVEN_UP_REASON) or given_up_by(state[GIVEN_UP_KEY]))
+        if RECOVERING_KEY in state:
+            raise OSError("`sprawl recover-quorum --yes` was interrupted on this machine: run it again")
+        _remember_settings(state, config)
 
         quorum = await self._start_quorum(identity, me, state, logs, peers, addresses, given_up.known)
+        await given_up.before_serving(peers)
+        self._run(given_up.run(peers), "the search for other recoveries")
+        self._run(note_contacts(quorum, runtime, config.data_dir), "the note of the last contact")
         services = self._services = Services(
             identity,
             config,
@@ -407,12 +412,13 @@ class BrokerNode:
         self._run(_completed(deferred.failed), "the watch of the node's state")
         return identity, deferred
 
-    def _stop_for_good(self, state: SmallState, peer: PeerIdentity) -> None:
+    def _stop_for_good(self, state: SmallState, peer: PeerIdentity, reason: str) -> None:
         """Keeps this node from forming a second cluster with other lost nodes, now and after any later start."""
         if not self._failure.done():
             self.is_given_up = True
-            self._failure.set_result(_GIVEN_UP.format(peer.node_id))
+            self._failure.set_result(reason)
             state[GIVEN_UP_KEY] = peer.node_id
+            state[_GIVEN_UP_REASON] = reason
 
     def _speaks_tls(self, host: str, port: int) -> bool:
         """Returns True if the listener for nodes at an address speaks TLS. An unknown one is like the own."""
@@ -560,6 +566,16 @@ def _remember_clock(state: SmallState, runtime: Runtime) -> None:
     memory = runtime.clock.memory
     if memory is not None:
         state[_CLOCK] = memory
+
+
+def _remember_settings(state: SmallState, config: BrokerConfig) -> None:
+    settings = {}
+    if config.remote_log_storage_system_enable:
+        settings["sprawl.tier.url"] = config.sprawl_tier_url
+    if config.sprawl_durability is not Durability.FSYNC:
+        settings["sprawl.durability"] = config.sprawl_durability.value
+    if settings != state.get(SETTINGS_KEY, {}) and not config.sprawl_diskless_node:
+        state[SETTINGS_KEY] = settings
 
 
 def power_failed(state: SmallState, runtime: Runtime) -> bool | None:

@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Coroutine, Iterable, Mapping
+from typing import Any
 
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.transactions import UNFINISHED_PRODUCERS
 from sprawl.groups.service import GroupService
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.producers import ProducerHandlers
 from sprawl.handlers.transactions import TransactionHandlers, TransactionMarkerHandlers
 from sprawl.internal_topics.keyed_log import KeyedLog
+from sprawl.metadata.recoveries import first_valid_producer_id
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.former_transactions import FormerTransactions
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.partitions.transaction_verification import TransactionGuard
+from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.transactions.coordinator import TOPIC, TransactionSettings
 from sprawl.transactions.service import ProducerIds, TransactionService
 from sprawl.transactions.verifier import CoordinatorClient
@@ -23,7 +29,9 @@ class TransactionsFeature(NodeFeature):
         self._node, self._access, self._router = node, metadata.authorizer, records.router
         clock = node.runtime.clock
         self._producer_ids = ProducerIds(
-            metadata.any_controller.allocate_producer_ids, lambda: node.image().next_producer_id
+            metadata.any_controller.allocate_producer_ids,
+            lambda: node.image().next_producer_id,
+            lambda: first_valid_producer_id(node.image()),
         )
         self.service = TransactionService(
             clock,
@@ -35,6 +43,18 @@ class TransactionsFeature(NodeFeature):
         )
         self._verifier = CoordinatorClient(self.service.topic.leader_of, node.ask_coordinator, node.image)
         self.guard = TransactionGuard(self._verifier, node.present, clock)
+        self._former = FormerTransactions(node, metadata.calls, records.partitions)
+        metadata.calls.serve(UNFINISHED_PRODUCERS, self._unfinished_producers)
+
+    async def _unfinished_producers(self, requester: Requester, _: NoQuery) -> dict[int, list[int]]:
+        check_access(self._access, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        return {
+            led.partition: shard.producers_awaiting_markers()
+            for led, shard in self.service.topic.led.loaded()
+        }
+
+    def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
+        return {"former transactions": self._former.run()}
 
     def handlers(self, groups: GroupService) -> Iterable[ApiHandlers]:
         node, access, router, coordinator = self._node, self._access, self._router, self.service.coordinator

@@ -12,7 +12,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import AsyncIterator, Awaitable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final, Self, TypeVar
 
 from sprawl.objects.contract import Content, ObjectInfo
@@ -46,7 +46,14 @@ class Marker:
     cluster_id: str
     created_ms: int
     former: tuple[str, ...] = ()
-    """Clusters that this one was restored from, the latest first."""
+    """Clusters that this one was restored from, the latest first; and earlier recoveries."""
+    recovery: str = ""
+    """Id of the cluster's last recovery or restore. Nodes that a recovery has given up have the same cluster id."""
+
+    def follows(self, other: Marker) -> bool:
+        if other.cluster_id != self.cluster_id:
+            return other.cluster_id in self.former
+        return other.recovery != self.recovery and other.recovery in ("", *self.former)
 
     def pack(self) -> bytes:
         fields = {
@@ -54,6 +61,7 @@ class Marker:
             "cluster_id": self.cluster_id,
             "created_ms": self.created_ms,
             "former": self.former[:_REMEMBERED],
+            "recovery": self.recovery,
         }
         return json.dumps(fields, indent=1).encode() + b"\n"
 
@@ -66,7 +74,12 @@ class Marker:
                     f"{MARKER} in {where} is of format {fields['format']}, this node knows {_FORMAT}",
                     "A newer Sprawl wrote it: update this node",
                 )
-            return cls(str(fields["cluster_id"]), int(fields["created_ms"]), tuple(map(str, fields.get("former", ()))))
+            return cls(
+                str(fields["cluster_id"]),
+                int(fields["created_ms"]),
+                tuple(map(str, fields.get("former", ()))),
+                str(fields.get("recovery", "")),
+            )
         except MALFORMED_JSON as error:
             raise Corrupt(
                 f"{MARKER} in {where} cannot be read", "Choose another prefix, or repair the file by hand"
@@ -81,12 +94,14 @@ async def read_marker(store: ObjectStore) -> Marker | None:
         return None
 
 
-async def probe(store: ObjectStore, cluster_id: str, *, now_ms: int, trial: str, former: tuple[str, ...] = ()) -> None:
-    """`trial`: a random word, a new one for each call. `former`: clusters whose marker may be replaced."""
+async def probe(
+    store: ObjectStore, cluster_id: str, *, now_ms: int, trial: str, former: tuple[str, ...] = (), recovery: str = ""
+) -> None:
+    """`trial`: a random word, a new one for each call. `former`, `recovery`: see `Marker`."""
     key = f"{TRIALS}{trial}"
     await store.list(limit=1)  # a request whose refusals name their cause: credentials, bucket, clock
     await store.delete(key)  # no such object exists, but the store checks the right to delete
-    await _claim(store, Marker(cluster_id, now_ms, former))
+    await _claim(store, Marker(cluster_id, now_ms, former, recovery))
     await _try_out(store, key)
     await check_conditions(store, trial)
 
@@ -180,12 +195,36 @@ async def refuse_same_place(first: ObjectStore, second: ObjectStore, trial: str)
 async def _claim(store: ObjectStore, own: Marker) -> None:
     etag = await _marker_etag(store)
     found = await read_marker(store)
-    if found is None or found.cluster_id in own.former:
+    if found is None or own.follows(found):
+        if found is not None and found.cluster_id == own.cluster_id:
+            own = replace(own, former=tuple(dict.fromkeys((*own.former, *found.former))))
         with contextlib.suppress(PreconditionFailed):  # another node was first; the marker names its cluster
             await store.put(MARKER, own.pack(), if_absent=etag is None, if_match=etag)
         found = await read_marker(store)
     if found is None or found.cluster_id != own.cluster_id:
         raise _foreign(store, "nobody" if found is None else found.cluster_id, own.cluster_id)
+    _refuse_other_recovery(store, found, own.recovery)
+
+
+async def check_owner(store: ObjectStore, cluster_id: str, recovery: str) -> None:
+    """Raises `ForeignBucket` if a restore or a recovery has taken the bucket from a running node, `StoreError`."""
+    found = await read_marker(store)
+    if found is None:
+        return
+    if found.cluster_id != cluster_id:
+        raise ForeignBucket(
+            f"{store.url} belongs to the cluster {found.cluster_id} now, this node is of {cluster_id}",
+            "A new cluster was restored from it: stop this one",
+        )
+    _refuse_other_recovery(store, found, recovery)
+
+
+def _refuse_other_recovery(store: ObjectStore, found: Marker, recovery: str) -> None:
+    if found.recovery != recovery:
+        raise ForeignBucket(
+            f"{store.url} belongs to the nodes of recovery {found.recovery or 'none'}, and this node is not among them",
+            "`sprawl recover-quorum` has run elsewhere: stop this node, and let it join with an empty directory",
+        )
 
 
 async def refuse_other_cluster(store: ObjectStore, cluster_id: str) -> None:

@@ -68,6 +68,8 @@ class Follower:
         self._changed = asyncio.Event()
         self._asking: asyncio.Timeout | None = None
         """Scope of a request that ends when another leader is to be followed."""
+        self.current_at: float | None = None
+        """Monotonic time of the last fetch after which the disk had all committed records."""
         self._next_guess = 0
         self._fetch_request = FetchRequest()
         """The latest request, and the values from which it was built. The next one is the same until one of them
@@ -134,6 +136,7 @@ class Follower:
     async def _fetch(self, leader_id: int, epoch: int) -> None:
         wait = self._replica.timeouts.fetch_wait(voter=self._replica.raft.is_voter)
         request = self._request(max_wait_ms=int(wait * 1000))
+        asked_at = asyncio.get_running_loop().time()
         try:
             answer = await self._unless_changed(
                 self._peers.request(
@@ -171,6 +174,8 @@ class Follower:
             self._replica.decide(
                 lambda raft, now: raft.leader_heard(leader_id, epoch, data.high_watermark, now, caught_up=caught_up)
             )
+            if caught_up:
+                self.current_at = asked_at
             self._heard(data.high_watermark)
 
     async def _once_there_is_room(self, work: Awaitable[None]) -> None:

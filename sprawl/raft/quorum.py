@@ -99,6 +99,16 @@ class MetadataQuorum:
         """The committed image."""
         return self._history.image
 
+    def newest_image(self) -> MetadataImage:
+        """Returns the image with all records of the log, committed or not."""
+        return self._history.newest()
+
+    @property
+    def current_at(self) -> float | None:
+        """The last known monotonic time at which this node had all committed records."""
+        now = self._clock.monotonic()
+        return now if self.leading and self._replica.raft.surely_leads(now) else self._follower.current_at
+
     @property
     def proposed(self) -> MetadataImage:
         """The image after all proposals are committed. Use it only to decide on the next proposal."""

@@ -34,9 +34,10 @@ WRONG_CREDENTIALS: Final = "Login refused: wrong user name or password."
 class LoginRefused(Exception):
     """The client has not proved its identity. The text is sent to it, so it never tells whether a user exists."""
 
-    def __init__(self, reason: str, code: ErrorCode = ErrorCode.SASL_AUTHENTICATION_FAILED) -> None:
+    def __init__(self, reason: str, code: ErrorCode = ErrorCode.SASL_AUTHENTICATION_FAILED, reply: bytes = b"") -> None:
         super().__init__(reason)
         self.code = code
+        self.reply = reply
 
 
 class MechanismNotReady(Exception):

@@ -297,7 +297,7 @@ def recover_quorum(
         str, typer.Option(help="Surviving nodes of other machines. They keep their records.", metavar="ID[,...]")
     ] = "",
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="Go on even if the cluster may delete records in the cloud tier.")
+        bool, typer.Option("--accept-loss", help="Go on even if the bucket has more than the recovery can use.")
     ] = False,
     secret_file: Annotated[
         Path | None, typer.Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
@@ -311,7 +311,7 @@ def recover_quorum(
 
     Example: `sprawl recover-quorum --data-dir /var/lib/sprawl --yes`
     """
-    from sprawl.node.quorum_recovery import RecoveryRefusedError
+    from sprawl.node.stopped_nodes import RecoveryRefusedError
     from sprawl.server.recover_quorum import recover_quorum as run
     from sprawl_protocol.errors import ApiError
 

@@ -6,15 +6,20 @@ import asyncio
 from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import AsyncExitStack, closing, suppress
+from datetime import UTC, datetime
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, secret_in
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition
 from sprawl.metadata.cluster_state import STATE_TOPICS
-from sprawl.metadata.image import TIER_TOPIC
 from sprawl.metadata.voters import Address, ReplicaKey
-from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError, plan_recovery, recover, stopped_nodes
+from sprawl.node.quorum_recovery import RecoveryPlan, plan_recovery, recover
+from sprawl.node.recovery_bucket import former_backup
+from sprawl.node.stopped_nodes import RecoveryRefusedError, stopped_nodes
+from sprawl.objects.errors import StoreError
+from sprawl.objects.opening import OpenStore, open_store_here
+from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import directories_of_machine, private_files
@@ -30,7 +35,11 @@ def recover_quorum(
     """Raises `RecoveryRefusedError`, `ConfigError`, `OSError`, `ApiError`."""
     directories = directories_of_machine(config)
     with private_files(), closing(RealRuntime()) as runtime:
-        run(recover_nodes(config, runtime, directories, kept, say, execute=execute, accept_loss=accept_loss))
+        run(
+            recover_nodes(
+                config, runtime, directories, kept, say, open_store_here, execute=execute, accept_loss=accept_loss
+            )
+        )
 
 
 async def recover_nodes(
@@ -39,30 +48,49 @@ async def recover_nodes(
     directories: Sequence[str],
     kept: Collection[int],
     say: Callable[[str], None],
+    open_store: OpenStore,
     *,
     execute: bool,
     accept_loss: bool,
-) -> None:
+) -> RecoveryPlan | None:
     """Raises as `recover_quorum`."""
-    async with stopped_nodes(runtime, directories) as nodes:
-        plan = await plan_recovery(runtime, nodes, kept)
+    async with stopped_nodes(runtime, directories) as nodes, AsyncExitStack() as opened:
+        url = config.sprawl_tier_url or next((node.tier_url for node in nodes if node.tier_url), "")
+
+        async def open_bucket() -> ObjectStore:
+            store = await open_store(url, runtime)
+            opened.push_async_callback(store.close)
+            return store
+
+        plan = await plan_recovery(runtime, nodes, kept, open_bucket if url else None)
         if plan is None:
             say("Nothing to recover: the surviving nodes are a majority of the voters. Start them.")
-            return
+            return None
         for line in describe(plan):
             say(line)
         await _check_lost(config, runtime, plan, say)
-        if plan.endangers_tier and not accept_loss:
+        if plan.obstacles and not accept_loss:
             raise RecoveryRefusedError(
-                f"{TIER_TOPIC} may lack records, so the cluster would delete the segments in the bucket that it "
-                "does not know. Restore the cluster from the bucket instead (`sprawl-admin cluster restore`), or "
-                "copy the bucket and add --accept-loss"
+                f"{'; '.join(plan.obstacles)}. Compare this plan with that of `sprawl-admin cluster restore`, which "
+                "uses all of the bucket. To recover anyway, add --accept-loss: objects that the recovery does not "
+                "use stay in the bucket"
             )
-        if not execute:
+        if execute:
+            await _execute(runtime, plan, say)
+        else:
             say("Nothing has changed yet: add --yes.")
-            return
-        await recover(plan)
-        say("The survivors are the cluster now. Start them as before, then add machines with empty directories.")
+        return plan
+
+
+async def _execute(runtime: Runtime, plan: RecoveryPlan, say: Callable[[str], None]) -> None:
+    try:
+        recovery_id = await recover(runtime, plan)
+    except StoreError as problem:
+        raise RecoveryRefusedError(f"the bucket cannot be written, and no node has changed: {problem}") from problem
+    say(f"Recovery {recovery_id} is done. Do not run this command on another machine.")
+    if plan.bucket is not None:
+        say(f"The bucket keeps the former backup, as cluster {former_backup(recovery_id)}.")
+    say("The survivors are the cluster now. Start them as before, then add machines with empty directories.")
 
 
 def describe(plan: RecoveryPlan) -> Iterator[str]:
@@ -79,8 +107,16 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
         yield "  your transactions write together, and produce the missing records again."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
-    yield "  They have all records that were acknowledged with acks=all while this machine was in the cluster."
-    yield "  If the other machines went on without it, their later records, topics and settings are lost."
+    heard = datetime.fromtimestamp(plan.heard_ms // 1000, UTC).isoformat() if plan.heard_ms else "an unknown time"
+    yield f"  They have all records that were acknowledged with acks=all before {heard}."
+    yield f"This machine last heard a controller at {heard}. All that came later is unknown."
+    yield "  If the other machines went on, their later records, offsets, schemas, topics and settings may be lost,"
+    yield "  and what they committed together may be split. Transactional producers must initialize again."
+    if plan.bucket is not None:
+        taken = sum(part.from_bucket for part in plan.partitions)
+        yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this machine"
+    for obstacle in plan.obstacles:
+        yield f"Warning: {obstacle}"
     yield (
         f"Metadata: epoch {plan.image.epoch}, offset {plan.image.offset}, from node {plan.source.key.node_id}; "
         f"its voters are {_listed(plan.voters.ids)}"

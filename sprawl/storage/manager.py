@@ -413,11 +413,11 @@ class LogManager:
 
     # -- other directories ----------------------------------------------------------------------------------
 
-    async def begin_anew(self, log: Log) -> Log:
+    async def begin_anew(self, log: Log, reason: str = "is damaged") -> Log:
         """An empty log in the place of a damaged one, which is kept beside it for the operator. Raises `OSError`."""
         await self._close_log(log)
         aside = await self._disk.run(lambda: set_aside(self._files, log.directory, log.topic_id, STRAY))
-        log_.warning("%s is damaged; renamed to %s", log, aside)
+        log_.warning("%s %s; renamed to %s", log, reason, aside)
         log.index.forget()
         await log.index.flush()
         return await self.open(log.topic_id, log.topic, log.partition, log.config, log.may_use_reserve)

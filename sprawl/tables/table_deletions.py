@@ -16,6 +16,7 @@ from uuid import UUID
 
 from sprawl.config.tables import TABLES_FILE
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.recoveries import last_recovery_id
 from sprawl.objects.errors import StoreError
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
@@ -56,11 +57,12 @@ class TableDeletions:
 
     async def follow(self, image: MetadataImage, tables: Mapping[UUID, str], written_here: Collection[UUID]) -> None:
         """Begins to delete the tables of topics that are gone. `tables` are those that go with their topics."""
-        if self._known and image.cluster_id != self._cluster:
-            self._known = {}  # tables may be all that is left of another cluster
+        cluster = image.cluster_id + last_recovery_id(image)
+        if self._known and cluster != self._cluster:
+            self._known = {}  # tables may be all that is left of another cluster, or of topics that a recovery lost
         elif image.offset < self._offset:
             return
-        self._cluster = image.cluster_id
+        self._cluster = cluster
         self._wanted = frozenset(tables)
         gone = {number: topic for number, topic in self._known.items() if number not in image.topics_by_id}
         for number, topic in gone.items():

@@ -182,6 +182,8 @@ class ClusterBody:
     lost_names: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Things that a restore loses, by the key of their item. A missing key means that they are not known."""
     schema_id_floor: int = 0
+    metadata_offset: int | None = None
+    """None: a version up to 0.4.0 wrote the section."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -191,6 +193,7 @@ class ClusterBody:
             "records": None if self.records is None else list(map(_text, self.records)),
             "lost_names": {key: list(names) for key, names in self.lost_names.items()},
             "schema_id_floor": self.schema_id_floor,
+            "metadata_offset": self.metadata_offset,
         }
 
     @classmethod
@@ -206,6 +209,7 @@ class ClusterBody:
             None if fields.get("records") is None else tuple(map(_bytes, fields["records"])),
             {str(key): tuple(map(str, names)) for key, names in fields.get("lost_names", {}).items()},
             int(fields.get("schema_id_floor", 0)),
+            None if fields.get("metadata_offset") is None else int(fields["metadata_offset"]),
         )
 
 
@@ -214,6 +218,10 @@ class BackedSegment:
     segment: TierSegment
     end_offset: int
     """Exclusive; before the segment's own end if the log was cut there."""
+
+    @property
+    def last_epoch(self) -> int:
+        return max((epoch for epoch, start in self.segment.epochs if start < self.end_offset), default=-1)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
@@ -41,13 +42,14 @@ from sprawl.tiers.backup import (
     damaged_body,
     section_key,
 )
+from sprawl.tiers.backup_history import SectionHistory
 
 B = TypeVar("B")
 _IN_SECTIONS: Final = ("__consumer_offsets", SCHEMAS_TOPIC)
 _UNTIL: Final = attrgetter("until_ms")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Backup:
     cluster_id: str
     time_ms: int
@@ -66,6 +68,12 @@ class Backup:
     """The batches of the topic `_schemas` in `cluster`. None if the backup has no section for that topic."""
     complete: Mapping[TopicIdPartition, Completeness | None] = field(default_factory=dict)
     """For each log, from the same section as its extent."""
+    sections: Mapping[str, Section] = field(default_factory=dict)
+
+    @cached_property
+    def histories(self) -> Mapping[str, SectionHistory]:
+        """By the names of the sections. Raises `BadBackup`."""
+        return {name: history_of(section) for name, section in self.sections.items()}
 
     @property
     def left_out(self) -> list[str]:
@@ -136,7 +144,18 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
         elif name.startswith(GROUPS) and any(section.is_of(topic.id) for topic in cluster.topics):
             groups[int(name.removeprefix(GROUPS))] = body_of(section, GroupsBody.from_json)
     time_ms = max(section.time_ms for section in sections.values())
-    backup = Backup(cluster_id, time_ms, cluster, tier, extents, groups, names[CLUSTER], extents_ms, complete=complete)
+    backup = Backup(
+        cluster_id,
+        time_ms,
+        cluster,
+        tier,
+        extents,
+        groups,
+        names[CLUSTER],
+        extents_ms,
+        complete=complete,
+        sections=sections,
+    )
     if SCHEMAS in sections:
         return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
     return backup
@@ -182,3 +201,8 @@ def body_of(section: Section, read: Callable[[Mapping[str, Any]], B]) -> B:
         return read(section.body)
     except MALFORMED_JSON as error:
         raise damaged_body(section_key(section.cluster_id, section.name), error) from error
+
+
+def history_of(section: Section) -> SectionHistory:
+    """Raises `BadBackup`."""
+    return body_of(section, lambda _: SectionHistory.stored_in(section))

@@ -14,7 +14,8 @@ import logging
 import math
 from asyncio.tasks import sleep
 from collections.abc import Callable, Container, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import count
 from typing import Any, Final, Protocol
 from uuid import UUID
@@ -26,7 +27,6 @@ from sprawl.metadata.cluster_state import RESTORED_SETTINGS, lost_names, schema_
 from sprawl.metadata.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
 from sprawl.metadata.records import encode
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
-from sprawl.objects.probe import read_marker
 from sprawl.objects.streaming import list_all
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
@@ -55,6 +55,8 @@ from sprawl.tiers.backup import (
     section_key,
 )
 from sprawl.tiers.backup_age import BackupAges
+from sprawl.tiers.backup_history import HISTORY, SectionHistory, values_in
+from sprawl.tiers.backup_reading import history_of
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
@@ -81,13 +83,16 @@ _SCHEMAS_NOW_BYTES: Final = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class _Put:
-    """The section that this node put last."""
+    """The section that this node put last, or may replace."""
 
-    etag: str
+    etag: str | None
+    """None: the bucket has no such section."""
     epoch: int
-    crc32c: int
-    """Checksum of its body."""
-    made_of: tuple[object, ...]
+    history: SectionHistory = field(default_factory=SectionHistory)
+    crc32c: int | None = None
+    """Checksum of its body. None: it must be put again."""
+    made_of: tuple[object, ...] = ()
+    time_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,6 +146,19 @@ def _backed_topic(image: MetadataImage, topic: TopicImage) -> BackedTopic:
     )
 
 
+def cluster_body(image: MetadataImage) -> ClusterBody:
+    kinds = [kind for kind in RESTORED_SETTINGS if kind is not ConfigKind.TOPIC and image.configs.get(kind)]
+    return ClusterBody(
+        tuple(_backed_topic(image, topic) for topic in image.topics.values()),
+        {int(kind): image.configs[kind] for kind in kinds},
+        image.next_producer_id,
+        tuple(map(encode, verbatim_records(image))),
+        lost_names(image),
+        schema_id_floor(image),
+        image.offset,
+    )
+
+
 async def _committed_batches(partition: Partition, end: int) -> list[bytes] | None:
     """Returns None if some are still on their way from the cloud tier. Raises `ApiError`."""
     offset, pieces = partition.log.log_start_offset, list[bytes]()
@@ -176,6 +194,7 @@ class Backups:
         self._in_round = asyncio.Lock()
         self._bucket = bucket
         self._cluster_id = bucket.cluster_id
+        self._own_section = f"{NODE}{bucket.node_id}"
         self._store = bucket.store
         self._runtime = bucket.runtime
         self._owned_partitions = owned_partitions
@@ -231,7 +250,7 @@ class Backups:
     async def _round(self, *, topics_only: bool) -> None:
         image, began = self._quorum.image, self._runtime.clock.monotonic()
         try:
-            await self._still_ours()
+            await self._bucket.former.check_owner()
             there = await self._look_what_is_there()
             try:
                 await self._write_schemas()
@@ -278,14 +297,6 @@ class Backups:
             self._schemas_are_quick = False
             log.warning("new schemas are not in the backup yet, retrying: %s", str(problem) or "the store is slow")
 
-    async def _still_ours(self) -> None:
-        marker = await read_marker(self._store)
-        if marker is not None and marker.cluster_id != self._cluster_id:
-            raise ForeignBucket(
-                f"{self._store.url} belongs to the cluster {marker.cluster_id} now, this node is of {self._cluster_id}",
-                "A new cluster was restored from it: stop this one",
-            )
-
     async def _look_what_is_there(self) -> set[str]:
         """Returns the names of the sections there. A section that is missing will be put again."""
         there = {listed.key async for listed in list_all(self._store, f"{BACKUP}{self._cluster_id}/")}
@@ -299,31 +310,28 @@ class Backups:
         image = self._quorum.image
         if self._quorum.leading:
             made_of = (image.topics, image.next_producer_id, *_besides_topics(image))
-            yield _Due(CLUSTER, self._quorum.epoch, lambda: self._cluster(image).to_json(), made_of)
+            yield _Due(CLUSTER, self._quorum.epoch, lambda: cluster_body(image).to_json(), made_of)
         yield from self._tier()
+        written = self._bucket.counters.backups
+        if (offsets := image.topics.get(OFFSETS_TOPIC)) is not None:
+            for index, epoch, records in self._groups():
+                name = f"{GROUPS}{index}"
+                if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
+                    yield _Due(name, epoch, GroupsBody(tuple(records)).to_json, topic_id=offsets.id)
         me = image.brokers.get(self._bucket.node_id)
-        if me is not None and me.active:
+        if me is not None and me.active:  # last, because a restore uses only offsets that are older than this section
             if self._surely_leading():
                 self._sure_ms = self._runtime.clock.agreed_ms()
-            yield _Due(f"{NODE}{self._bucket.node_id}", me.epoch, self._node().to_json, time_ms=self._sure_ms)
-        offsets = image.topics.get(OFFSETS_TOPIC)
-        if offsets is None:
-            return
-        for index, epoch, records in self._groups():
-            name = f"{GROUPS}{index}"
-            if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
-                yield _Due(name, epoch, GroupsBody(tuple(records)).to_json, topic_id=offsets.id)
+            node, last = self._node(), self._put.get(self._own_section)
+            is_old = node.complete is None and last is not None and self._sure_ms - last.time_ms >= _STATEMENT_MS
+            if is_old or self._bucket.counters.backups > written:
+                self.renew_own_section()
+            yield _Due(self._own_section, me.epoch, node.to_json, time_ms=self._sure_ms)
 
-    def _cluster(self, image: MetadataImage) -> ClusterBody:
-        kinds = [kind for kind in RESTORED_SETTINGS if kind is not ConfigKind.TOPIC and image.configs.get(kind)]
-        return ClusterBody(
-            tuple(_backed_topic(image, topic) for topic in image.topics.values()),
-            {int(kind): image.configs[kind] for kind in kinds},
-            image.next_producer_id,
-            tuple(map(encode, verbatim_records(image))),
-            lost_names(image),
-            schema_id_floor(image),
-        )
+    def renew_own_section(self) -> None:
+        """Lets this node's section be written also without a change, because its time shows that no record came."""
+        if (last := self._put.get(self._own_section)) is not None:
+            self._put[self._own_section] = replace(last, crc32c=None)
 
     def _unsaved_schemas(self) -> Partition | None:
         """Returns the partition of `_schemas` if this node leads it, and the backup lacks some of its records."""
@@ -400,44 +408,56 @@ class Backups:
     async def _write(self, due: _Due) -> None:
         """Raises `StoreError`, `BadBackup`."""
         key, last = section_key(self._cluster_id, due.name), self._put.get(due.name)
-        if last is not None and due.is_as(last):
-            return
         time_ms = self._runtime.clock.agreed_ms() if due.time_ms is None else due.time_ms
-        of_topic = {} if due.topic_id is None else {TOPIC_ID: str(due.topic_id)}
-        packed = await self._runtime.in_thread(
-            lambda: Section(due.name, self._cluster_id, due.epoch, time_ms, due.body() | of_topic).pack()
-        )
-        body = crc32c(packed[packed.index(b"\n") :])
-        if last is not None and (last.epoch, last.crc32c) == (due.epoch, body):
-            self._put[due.name] = replace(last, made_of=due.made_of)
+        if last is not None and due.is_as(last):
+            self._put[due.name] = replace(last, history=replace(last.history, time_ms=time_ms))
             return
         try:
-            etag = await self._etag_of(key, due) if last is None or last.epoch != due.epoch else last.etag
-            info = await self._store.put(key, packed, if_absent=etag is None, if_match=etag)
+            if last is None or last.epoch != due.epoch:
+                last = await self._replaceable(key, due)
+            packed, history = await self._runtime.in_thread(
+                partial(self._pack, due, time_ms, last.history, self._quorum.image)
+            )
+            body = crc32c(packed[packed.index(b"\n") :])
+            if last.crc32c == body:
+                self._put[due.name] = replace(last, history=history, made_of=due.made_of)
+                return
+            info = await self._store.put(key, packed, if_absent=last.etag is None, if_match=last.etag)
         except PreconditionFailed:
             self._put.pop(due.name, None)  # the next round reads the other node's section
             log.info("%s in %s: another node has written it in the meantime", key, self._store.url)
             return
-        self._put[due.name] = _Put(info.etag, due.epoch, body, due.made_of)
+        self._put[due.name] = _Put(info.etag, due.epoch, history, body, due.made_of, time_ms)
         self._bucket.counters.backups += 1
 
-    async def _etag_of(self, key: str, due: _Due) -> str | None:
-        """Returns the etag of a section that may be replaced; None if there is none.
+    def _pack(
+        self, due: _Due, time_ms: int, history: SectionHistory, image: MetadataImage
+    ) -> tuple[bytes, SectionHistory]:
+        """Runs in a thread. A node remembers the logs that it has led, as long as their topics exist."""
+        body = due.body()
+        topic_ids = set(map(str, image.topics_by_id)) if due.name == self._own_section else ()
+        history = history.then(time_ms, values_in(due.name, body), lambda key: key.partition("/")[0] in topic_ids)
+        if history.encoded:
+            body[HISTORY] = history.encoded
+        if due.topic_id is not None:
+            body[TOPIC_ID] = str(due.topic_id)
+        return Section(due.name, self._cluster_id, due.epoch, time_ms, body).pack(), history
 
-        Raises `PreconditionFailed`, `StoreError`."""
+    async def _replaceable(self, key: str, due: _Due) -> _Put:
+        """Reads the section of the last writer. Raises `PreconditionFailed` if it is newer, `StoreError`."""
         try:
             info = await self._store.head(key)
             section = Section.parse(await self._store.get(key, etag=info.etag), key)
+            if section.epoch > due.epoch and (due.topic_id is None or section.is_of(due.topic_id)):
+                raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {due.epoch}")
+            return _Put(info.etag, due.epoch, await self._runtime.in_thread(partial(history_of, section)))
         except NotFound:
-            return None
+            return _Put(None, due.epoch)
         except FutureBackup:
             raise
         except (BadBackup, Corrupt) as problem:
             log.error("%s is damaged; replacing it: %s", key, problem)
-            return info.etag
-        if section.epoch > due.epoch and (due.topic_id is None or section.is_of(due.topic_id)):
-            raise PreconditionFailed(f"{key} was written in epoch {section.epoch}, this node is in {due.epoch}")
-        return info.etag
+            return _Put(info.etag, due.epoch)
 
 
 class BucketContents(Protocol):

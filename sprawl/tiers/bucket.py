@@ -10,6 +10,7 @@ from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
+from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.segments import LOG, MANIFEST
 from sprawl.tiers.topic import TierTopic
@@ -26,7 +27,9 @@ class TierBucket:
         runtime: Runtime,
         counters: TierCounters,
         delete_grace_ms: int,
+        former: FormerObjects,
     ) -> None:
+        self.former = former
         self.cluster_id = cluster_id
         self.node_id = node_id
         self.store = store
@@ -43,9 +46,11 @@ class TierBucket:
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
 
     async def delete_segment(self, name: str) -> None:
-        """Deletes both objects, and unfinished uploads of them.
+        """Deletes both objects, and unfinished uploads of them. Leaves objects that are kept of a former cluster.
 
         `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
         """
+        if await self.former.kept([name.rpartition("-")[2]]):
+            return
         await self.store.abort_uploads(name + LOG)
         await self.store.delete_many([name + MANIFEST, name + LOG])

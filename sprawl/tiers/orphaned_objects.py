@@ -2,7 +2,8 @@
 
 In: a bucket's lists, the catalogs. Out: deletions. The leader of a partition of `__sprawl_tier` checks the objects
 whose records belong in that partition. An object must be older than the grace time, this node must have read all
-records after it was listed, and the backup in the bucket must not name it.
+records after it was listed, and the backup in the bucket must not name it. Objects of a former cluster stay
+(`former_objects.py`).
 
     object unknown    > grace > deleted: an upload that outlived its leader, a delete that the store did not do
     upload unfinished > grace > aborted
@@ -36,9 +37,10 @@ class OrphanedObjects:
             page = await self._store.list(ROOT, after=after)
             listed = self._clock.monotonic()
             limit = self._clock.expiry_ms() - self._grace_ms
-            old = [each.key for each in page.objects if each.modified_ms < limit and self._is_unknown(each.key)]
-            if old:
-                await self._delete_unknown(old, listed)
+            old = [each for each in page.objects if each.modified_ms < limit and self._is_unknown(each.key)]
+            kept = set(await self._bucket.former.kept_of(old))
+            if orphans := [each.key for each in old if each not in kept]:
+                await self._delete_unknown(orphans, listed)
             if page.after is None:
                 break
             after = page.after
@@ -62,6 +64,7 @@ class OrphanedObjects:
             if not await self._bucket.references.of((topic_id, partition), [segment_id]):
                 deletable.append(key)
         if deletable:
+            await self._bucket.former.check_owner()
             log.warning("deleting %d orphaned objects in %s: %s, ...", len(deletable), self._store.url, deletable[0])
             await self._store.delete_many(deletable)
             self._bucket.counters.orphans_deleted += len(deletable)

@@ -11,6 +11,8 @@ from dataclasses import dataclass, replace
 from typing import Final
 from uuid import UUID
 
+from crc32c import crc32c
+
 from sprawl.diskless.tails import LeftRecords, find_left_records
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 from sprawl.objects.contract import ListedObject
@@ -18,8 +20,9 @@ from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import BackedTopic
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.later_segments import find_later_segments
-from sprawl.tiers.manifest import Origin
+from sprawl.tiers.manifest import BadSegment, Manifest, Origin
 from sprawl.tiers.restore import Loss, RestorePlan, plan_restore
+from sprawl.tiers.segments import MANIFEST, TierSegment, object_name
 
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
 """A node without a volume has their records in journals, too."""
@@ -47,6 +50,8 @@ class Restorable:
     """Topics that got partitions after the backup was written. They have all of which the bucket knows."""
     has_journals: bool
     """False in a second region: only the first one has the newest records of diskless topics."""
+    left: Mapping[TopicIdPartition, Sequence[LeftRecords]]
+    """All sections of all journals."""
 
 
 async def read_restorable(
@@ -76,7 +81,16 @@ async def read_restorable(
         new_topics=_new_topics(backup, left, later.origins),
         grown_topics=tuple(sorted(topic.name for topic in grown.values())),
         has_journals=bool(left or unreadable),
+        left=left,
     )
+
+
+async def read_manifest(store: ObjectStore, key: TopicIdPartition, segment: TierSegment) -> Manifest:
+    """Raises `BadSegment`, `StoreError`."""
+    raw = await store.get(object_name(*key, segment) + MANIFEST)
+    if crc32c(raw) != segment.manifest_crc32c:
+        raise BadSegment("wrong checksum")
+    return Manifest.parse(raw)
 
 
 def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dict[UUID, BackedTopic]:

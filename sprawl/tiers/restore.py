@@ -22,6 +22,7 @@ from uuid import UUID
 
 from sprawl.diskless.tails import LeftRecords
 from sprawl.metadata.image import INTERNAL_TOPICS, SCHEMAS_TOPIC, TopicIdPartition
+from sprawl.metadata.recoveries import LEADER_EPOCHS_SKIPPED
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.records import RecordKind, TierRecord
@@ -30,8 +31,6 @@ from sprawl_protocol.records import headers
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
 UNKNOWN: Final = -1
-_EPOCHS_SKIPPED: Final = 10
-"""Clients may know newer leaders than the backup."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,7 +142,9 @@ def _topic(
     partitions = []
     for index, epoch in enumerate(topic.leader_epochs):
         key = (topic.id, index)
-        traces = _Traces(key, topic.diskless, backup.tier.get(key), backup.extents.get(key), _newest(left.get(key, ())))
+        backed = backup.tier.get(key)
+        section = newest_section(left.get(key, ()), () if backed is None else backed.segments)
+        traces = _Traces(key, topic.diskless, backed, backup.extents.get(key), section)
         partitions.append(_partition(traces, epoch, sizes))
     restored = RestoredTopic(topic, tuple(partitions))
     return _with_schemas(restored, backup) if topic.name == SCHEMAS_TOPIC else restored
@@ -152,7 +153,7 @@ def _topic(
 def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
     """Takes the schemas from their section, unless segments and journal have all of them."""
     topic, (partition, *others) = restored.topic, restored.partitions
-    batches = _without_open_transactions(backup.schemas or b"")
+    batches = without_open_transactions(backup.schemas or b"")
     batch_headers = [header for _, header in headers(batches)]
     section_end = batch_headers[-1].next_offset if batches else 0
     has_records = bool(partition.segments) or partition.left is not None
@@ -164,7 +165,7 @@ def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
             index=partition.index,
             start=batch_headers[0].base_offset,
             end=section_end,
-            leader_epoch=max(partition.leader_epoch, batch_headers[-1].partition_leader_epoch + _EPOCHS_SKIPPED),
+            leader_epoch=max(partition.leader_epoch, batch_headers[-1].partition_leader_epoch + LEADER_EPOCHS_SKIPPED),
             segments=(),
             claimed_epoch=partition.claimed_epoch,
             losses=(Loss(section_end, known_end, "was not in the backup yet"),) if section_end < known_end else (),
@@ -180,7 +181,7 @@ def _with_schemas(restored: RestoredTopic, backup: Backup) -> RestoredTopic:
     return RestoredTopic(topic, (replace(partition, losses=tuple(losses)), *others))
 
 
-def _without_open_transactions(batches: bytes) -> bytes:
+def without_open_transactions(batches: bytes) -> bytes:
     """Cuts off transactions without a marker, which a mirror may have. The registry would wait for their end."""
     open_producers: set[int] = set()
     size = 0
@@ -247,7 +248,7 @@ def _partition(traces: _Traces, leader_epoch: int, sizes: Mapping[str, int]) -> 
         index=traces.key[1],
         start=start,
         end=end,
-        leader_epoch=max(leader_epoch, traces.newest_epoch) + _EPOCHS_SKIPPED,
+        leader_epoch=max(leader_epoch, traces.newest_epoch) + LEADER_EPOCHS_SKIPPED,
         segments=tuple(kept),
         claimed_epoch=traces.claimed_epoch,
         losses=(*losses, *_lost_behind(traces, end)),
@@ -307,13 +308,14 @@ def _undecided(left: LeftRecords, start: int) -> Iterable[Loss]:
             yield Loss(max(offsets.start, start), offsets.stop, why)
 
 
-def _newest(sections: Iterable[LeftRecords]) -> LeftRecords | None:
-    """Returns the section of the last leader.
+def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegment]) -> LeftRecords | None:
+    """Returns the section of the last leader; None if a later leader's records are in the segments.
 
     The section that reaches farthest may be another. A former leader may have stored records after its successor had
     read the section, and has not acknowledged them. With equal epochs, each section has the beginning of the same
     records, because the last leader has copied the former section, or was about to."""
-    return max(sections, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
+    current = (left for left in sections if not chain or not 0 <= left.leader_epoch < chain[-1].last_epoch)
+    return max(current, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
 
 
 def _objects(key: TopicIdPartition, backed: BackedSegment) -> tuple[str, str]:

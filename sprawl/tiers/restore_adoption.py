@@ -7,12 +7,13 @@ former cluster stop when they read the new marker. The former cluster's backup s
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from uuid import UUID
 
-from sprawl.diskless.objects import start_key
-from sprawl.metadata.image import SCHEMAS_TOPIC
+from sprawl.diskless.objects import journal_in, start_key
+from sprawl.diskless.tails import LeftRecords, list_journals
+from sprawl.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
 from sprawl.objects.store import ObjectStore
@@ -33,6 +34,8 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
+from sprawl.tiers.former_objects import FormerObjects, note_inherited
+from sprawl.tiers.restorable import Restorable
 from sprawl.tiers.restore import OFFSETS_TOPIC, RestorePlan
 from sprawl.tiers.topic import home_of
 
@@ -58,26 +61,44 @@ async def adopt(
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]],
     *,
     etag: str,
+    recovery_id: str,
     now_ms: int,
 ) -> None:
     """Raises `StoreError`; `BadBackup` if another restore was first."""
-    await _uncover_journals(store, plan)
+    await uncover_journals(store, (each.left for topic in plan.topics for each in topic.partitions if each.left))
     for section in _sections(plan, cluster_id, node_id, groups, now_ms):
         await store.put(section_key(cluster_id, section.name), section.pack())
     former = await _lineage(store, plan)
     try:
-        await store.put(MARKER, Marker(cluster_id, now_ms, former).pack(), if_match=etag)
+        await store.put(MARKER, Marker(cluster_id, now_ms, former, recovery_id).pack(), if_match=etag)
     except PreconditionFailed:
         raise BadBackup(
             f"{MARKER} in {store.url} was changed by another restore at the same time. Check that cluster first"
         ) from None
 
 
-async def _uncover_journals(store: ObjectStore, plan: RestorePlan) -> None:
+async def inherit(
+    store: ObjectStore,
+    recovery_id: str,
+    contents: Restorable,
+    used: Collection[str],
+    ends: Mapping[TopicIdPartition, int],
+    deleted: Collection[str] = (),
+) -> None:
+    """Notes the objects that the new cluster may delete in time: the segments that it has `used`, those that the former
+    cluster was about to delete, and journals without a record behind the `ends`. Raises `StoreError`."""
+    needless = {*deleted, *await list_journals(store)}.difference(map(journal_in, contents.unreadable))
+    for key, sections in contents.left.items():
+        needless -= {left.section.rpartition("/")[0] for left in sections if left.end_offset > ends.get(key, -1)}
+    if (marker := await read_marker(store)) is not None:
+        needless -= await FormerObjects.of_owner(store, marker).kept(needless)  # from an earlier recovery
+    await note_inherited(store, recovery_id, {*used, *needless})
+
+
+async def uncover_journals(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:
     """Lets the first leaders read also the objects that the former owner was about to delete. Their segments may be
     younger than the backup. Raises `StoreError`."""
-    partitions = (each.left for topic in plan.topics for each in topic.partitions)
-    journals = {left.section.rpartition("/")[0]: left.first for left in partitions if left is not None}
+    journals = {left.section.rpartition("/")[0]: left.first for left in sections}
     for journal, first in journals.items():
         await store.put(start_key(journal), b"%d" % first)
 
@@ -104,7 +125,7 @@ def _sections(
         **{f"{TIER}{index}": TierBody(tuple(partitions)).to_json() for index, partitions in tier.items()},
         f"{NODE}{node_id}": NodeBody(tuple(extents)).to_json(),
         **{f"{GROUPS}{index}": GroupsBody(tuple(records)).to_json() for index, records in groups.items()},
-        CLUSTER: replace(plan.backup.cluster, topics=tuple(topics)).to_json(),
+        CLUSTER: replace(plan.backup.cluster, topics=tuple(topics), metadata_offset=0).to_json(),
     }
     for topic in topics:
         if topic.name == SCHEMAS_TOPIC and plan.backup.schemas is not None:

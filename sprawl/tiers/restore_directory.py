@@ -36,7 +36,6 @@ from sprawl.metadata.image import (
 from sprawl.metadata.own_settings import setting_records
 from sprawl.metadata.records import (
     MetadataRecord,
-    ProducerIdsRecord,
     TopicRecord,
 )
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, partition_record, write_snapshot
@@ -54,8 +53,6 @@ from sprawl_protocol.primitives import NO_ID
 from sprawl_protocol.records import Record, build_batch, headers
 
 _SYNCED: Final = replace(TopicConfig(), retention_ms=-1, retention_bytes=-1, sprawl_durability=Durability.FSYNC)
-_IDS_SKIPPED: Final = 1_000_000
-"""Producer ids that may have been assigned after the backup was written."""
 _REPLICAS: Final = 3
 """Replication factor of internal topics, if there are so many nodes."""
 _OPEN_AT_ONCE: Final = 500
@@ -79,7 +76,7 @@ class Restored:
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]]
     """Records of `__consumer_offsets`, by its partition."""
     metadata: Sequence[MetadataRecord]
-    """Feature levels, users, ACLs and quotas."""
+    """Feature levels, users, ACLs, quotas, and the note of the restore."""
 
 
 class _Homes:
@@ -149,8 +146,6 @@ def _image(runtime: Runtime, plan: RestorePlan, restored: Restored, identity: Id
         if each.name == OFFSETS_TOPIC:
             records += _topic(each.name, each.id, [0] * len(each.leader_epochs), own)
     records += restored_settings(plan).records
-    next_id = plan.backup.cluster.next_producer_id + _IDS_SKIPPED
-    records.append(ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=next_id))
     return apply(MetadataImage(identity.cluster_id), records, offset=len(records), epoch=_EPOCH)
 
 
@@ -203,10 +198,7 @@ async def _keep_metadata(runtime: Runtime, logs: LogManager, image: MetadataImag
 async def begin_log(log: Log, partition: RestoredPartition, producers: bytes) -> None:
     """Begins an empty log where the restored part ends. `producers`: their states there, as dumped."""
     if partition.batches:
-        await log.truncation.reset_to(partition.start)
-        held = memoryview(bytearray(partition.batches))
-        write_now(log, held, headers(held))
-        await log.make_stable()
+        await fill_with_batches(log, partition.batches)
         return
     if not partition.segments or partition.left is not None:  # its leader deletes the files of a diskless log
         await log.truncation.reset_to(partition.end)
@@ -227,9 +219,21 @@ async def _fill(
     now_ms = runtime.clock.wall_ms()
     for partition in topic.partitions:
         log = await logs.open(topic.id, topic.name, partition.index, _SYNCED)
-        all_records = records.get(partition.index, ())
-        for at in range(0, len(all_records), _BATCH):
-            some = all_records[at : at + _BATCH]
-            batch = build_batch([Record(n, now_ms, key, value, []) for n, (key, value) in enumerate(some)])
-            log.append(memoryview(batch), headers(batch), 0, now_ms)
-            await log.make_stable()
+        await append_records(log, records.get(partition.index, ()), 0, now_ms)
+
+
+async def append_records(log: Log, records: Sequence[tuple[bytes, bytes]], epoch: int, now_ms: int) -> None:
+    for at in range(0, len(records), _BATCH):
+        some = records[at : at + _BATCH]
+        batch = build_batch([Record(n, now_ms, key, value, []) for n, (key, value) in enumerate(some)])
+        log.append(memoryview(batch), headers(batch), epoch, now_ms)
+        await log.make_stable()
+
+
+async def fill_with_batches(log: Log, batches: bytes) -> None:
+    """Replaces all records of the log. The batches keep their offsets."""
+    held = memoryview(bytearray(batches))
+    listed = headers(held)
+    await log.truncation.reset_to(listed[0][1].base_offset)
+    write_now(log, held, listed)
+    await log.make_stable()

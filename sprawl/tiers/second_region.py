@@ -51,6 +51,7 @@ class SecondRegion:
         """Call it before `run`. Raises `ConfigError` if both stores are the same."""
         config = self._config
         self._first, self._second, self._cluster_id = first, second.store, second.cluster_id
+        self._recovery_id = second.former.recovery_id
         if first.url == second.store.url:
             raise ConfigError(
                 "sprawl.tier.replica.url", config.sprawl_tier_replica_url, "must differ from sprawl.tier.url."
@@ -93,6 +94,7 @@ class SecondRegion:
                     now_ms=self._runtime.clock.wall_ms(),
                     trial=self._runtime.token_bytes(8).hex(),
                     former=() if own is None else own.former,
+                    recovery=self._recovery_id(),
                 )
                 await refuse_same_place(self._first, self._second, self._runtime.token_bytes(8).hex())
                 self.usable = True

@@ -24,6 +24,7 @@ from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.metadata.image import ConfigKind, TopicIdPartition
+from sprawl.metadata.recoveries import last_recovery_id, recoveries_of
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store
@@ -47,6 +48,7 @@ from sprawl.tiers.condensing import Condensing
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.deleted_topics import DeletedTopics
 from sprawl.tiers.fetching import TierFetching
+from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.hot_segments import HotSegmentCache, HotSegments
 from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.owned_partitions import OwnedPartitions
@@ -126,6 +128,8 @@ class TierService:
         self._ages = BackupAges(
             partitions, self.catalogs, runtime.clock, look_ms / 1000, None if age_ms < 0 else age_ms / 1000
         )
+        self.former: dict[str, FormerObjects] = {}
+        """By the URL of each region's store."""
         self._started = 0.0
         self._probed_store = asyncio.Event()
         """Set while the store has all features that the tier needs, and is this cluster's."""
@@ -184,6 +188,7 @@ class TierService:
             JournalLimits.of(config),
             config.sprawl_tier_delete_grace_ms / 1000,
             config.sprawl_tier_orphan_grace_ms / 1000,
+            self._former_in(self._store),
             others,
         )
 
@@ -266,6 +271,8 @@ class TierService:
                 tasks.create_task(deleted_topics.run())
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
+                for former in self.former.values():
+                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names))
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
                 if self._cache is not None:
@@ -293,6 +300,7 @@ class TierService:
         try:
             async with asyncio.timeout(_LAST_BACKUP_SECONDS):
                 await self._ages.look()
+                backups.renew_own_section()
                 await backups.round()
         except (TimeoutError, ForeignBucket) as problem:
             log.warning("stopping without a last backup of metadata and offsets: %r", problem)
@@ -320,8 +328,17 @@ class TierService:
         while True:
             trial = self._runtime.token_bytes(8).hex()
             now_ms = self._runtime.clock.wall_ms()
+            image = self._quorum.image
+            former = tuple(id_ for each in reversed(recoveries_of(image)) for id_ in (each.id, *each.replaced))
             try:
-                await probe(self._store, self._identity.cluster_id, now_ms=now_ms, trial=trial)
+                await probe(
+                    self._store,
+                    self._identity.cluster_id,
+                    now_ms=now_ms,
+                    trial=trial,
+                    former=former[1:],
+                    recovery=last_recovery_id(image),
+                )
                 self._probed_store.set()
                 return
             except StoreError as problem:
@@ -336,8 +353,26 @@ class TierService:
     def _bucket(self, store: ObjectStore, counters: TierCounters) -> TierBucket:
         me, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
         return TierBucket(
-            me.cluster_id, me.node_id, store, self._topic, self.catalogs, self._runtime, counters, grace_ms
+            me.cluster_id,
+            me.node_id,
+            store,
+            self._topic,
+            self.catalogs,
+            self._runtime,
+            counters,
+            grace_ms,
+            self._former_in(store),
         )
+
+    def _former_in(self, store: ObjectStore) -> FormerObjects:
+        assert self._store is not None, "started"
+        former = FormerObjects(
+            store, self._store, self._identity.cluster_id, lambda: last_recovery_id(self._quorum.image)
+        )
+        return self.former.setdefault(store.url, former)
+
+    def _topic_names(self) -> dict[UUID, str]:
+        return {topic.id: name for name, topic in self._quorum.image.topics.items()}
 
     def _archivers(self, bucket: TierBucket) -> Archivers:
         assert self._fetching is not None, "started"

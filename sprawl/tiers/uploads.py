@@ -49,7 +49,8 @@ class Uploads:
         self.chunk_bytes = chunk_bytes
 
     def new_id(self) -> str:
-        return self._runtime.token_bytes(16).hex()
+        """See `former_objects.py`."""
+        return self._bucket.former.recovery_id() + self._runtime.token_bytes(16).hex()
 
     async def copy(self, partition: Partition, part: ClosedPart, leader_epoch: int, turn: Turn) -> bool:
         """Publishes a part of the log on the disk. Raises as `publish`."""

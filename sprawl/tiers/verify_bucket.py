@@ -15,14 +15,16 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from sprawl.contract.tiers import TierFinding, Trouble
+from sprawl.contract.tiers import KeptObjects, TierFinding, Trouble
 from sprawl.objects.contract import ListedObject
+from sprawl.objects.probe import Marker, read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
+from sprawl.tiers.former_objects import FormerObjects, release
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
@@ -94,6 +96,9 @@ async def verify(
             for finding in still_spoken_of(findings, newer)
             if finding in again or finding.kind is Trouble.CHECKSUM
         ]
+        orphans = (there[finding.object] for finding in findings if finding.kind is Trouble.ORPHANED)
+        kept = {listed.key for listed in await (await _former_objects(store, backup)).kept_of(orphans)}
+        findings = [finding for finding in findings if finding.object not in kept]
     known = {finding.subjects for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
     findings += [finding for finding in journals.findings if finding.subjects not in known]
@@ -103,6 +108,21 @@ async def verify(
     names = {str(topic.id): topic.name for topic in backup.cluster.topics}
     findings = [named(finding, names) for finding in findings]
     return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals, age)
+
+
+async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[KeptObjects]:
+    """Lists the objects that are kept of a former cluster, and may release them. Raises `BadBackup`, `StoreError`."""
+    backup = await read_backup(store)
+    former = await _former_objects(store, backup)
+    used = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
+    kept = await former.summary({topic.id: topic.name for topic in backup.cluster.topics}, used)
+    if execute and former.recovery_id():
+        await release(store, former.recovery_id())
+    return kept
+
+
+async def _former_objects(store: ObjectStore, backup: Backup) -> FormerObjects:
+    return FormerObjects.of_owner(store, await read_marker(store) or Marker(backup.cluster_id, 0))
 
 
 async def _look(store: ObjectStore, backup: Backup) -> tuple[Backup, dict[str, ListedObject]]:

@@ -65,6 +65,9 @@ class OwedMarkers:
         for markers in self._markers.values():
             markers.cancel()
 
+    def producer_ids(self) -> list[int]:
+        return [decision.producer_id for decision in self._decisions.values()]
+
     def covers(self, transactional_id: str, partition: TransactionPartition) -> bool:
         return bool(self._decisions) and (transactional_id, partition.topic_id) in self._decisions
 

@@ -15,6 +15,7 @@ from sprawl.coordinators.led_partitions import Sweep
 from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.recoveries import first_valid_producer_id
 from sprawl.runtime import Clock
 from sprawl.transactions.coordinator import TransactionCoordinator, TransactionSettings
 from sprawl.transactions.markers import AskLeader, MarkerSender
@@ -36,7 +37,12 @@ class TransactionService:
 
         def make_shard(journal: CoordinatorJournal) -> TransactionShard:
             return TransactionShard(
-                journal, clock.agreed_ms, take_producer_id, self._sender, settings.marker_retry_ms / 1000
+                journal,
+                clock.agreed_ms,
+                take_producer_id,
+                self._sender,
+                settings.marker_retry_ms / 1000,
+                first_valid_producer_id(node.image()),
             )
 
         self.topic: Final = CoordinatorTopic(settings.topic, node, log, make_shard, sweeps_of(settings))
@@ -77,9 +83,13 @@ class ProducerIds:
     """Requests the next block when the present one is used up. A crash loses the unused ids of a block."""
 
     def __init__(
-        self, allocate_block: Callable[[], Awaitable[tuple[int, int]]], highest: Callable[[], int] = int
+        self,
+        allocate_block: Callable[[], Awaitable[tuple[int, int]]],
+        highest: Callable[[], int] = int,
+        lowest: Callable[[], int] = int,
     ) -> None:
-        """`highest` returns the end of the cluster's latest block."""
+        """`highest` returns the end of the cluster's latest block, `lowest` the first id since its last recovery."""
+        self._lowest = lowest
         self._highest = highest
         self._allocate_block = allocate_block
         self._next = 0
@@ -89,7 +99,7 @@ class ProducerIds:
     async def take(self) -> int:
         """Returns the next producer id. Raises the controller's error if it assigns no block."""
         async with self._lock:
-            if self._next == self._end or self._end < _OWN_RANGES <= self._highest():
+            if not self._lowest() <= self._next < self._end or self._end < _OWN_RANGES <= self._highest():
                 first, count = await self._allocate_block()
                 self._next, self._end = first, first + count
             producer_id = self._next

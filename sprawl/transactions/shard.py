@@ -56,7 +56,10 @@ class TransactionShard:
         take_producer_id: TakeProducerId,
         sender: MarkerSender,
         retry_seconds: float,
+        first_valid_id: int,
     ) -> None:
+        """Producer ids below `first_valid_id` are from before a recovery, which may have lost their later epochs."""
+        self._first_valid_id = first_valid_id
         self._journal = journal
         self._now_ms = now_ms
         self._take_producer_id = take_producer_id
@@ -92,7 +95,7 @@ class TransactionShard:
         if decoded.metadata is None:
             self._machines.pop(decoded.transactional_id, None)
         else:
-            self._machines[decoded.transactional_id] = TransactionStateMachine(decoded.metadata)
+            self._machines[decoded.transactional_id] = TransactionStateMachine(decoded.metadata, self._first_valid_id)
         if decoded.metadata is None or decoded.metadata.is_finished:
             self._open.discard(decoded.transactional_id)
         else:
@@ -207,6 +210,9 @@ class TransactionShard:
         }
         return {name: metadata for name, metadata in descriptions.items() if metadata is not None}
 
+    def producers_awaiting_markers(self) -> list[int]:
+        return [metadata.producer_id for metadata in self.unfinished().values()] + self._owed.producer_ids()
+
     # Periodic work
 
     async def abort_overdue(self) -> None:
@@ -221,11 +227,9 @@ class TransactionShard:
             fresh_id = await self._fresh_id(machine)
             metadata = machine.abort_overdue(fresh_id, self._now_ms())
             if metadata is not None:
-                log.warning(
-                    "%s: transaction aborted, because it was open for longer than its timeout (%d ms)",
-                    transactional_id,
-                    metadata.timeout_ms,
-                )
+                too_long = f"was open for longer than its timeout ({metadata.timeout_ms} ms)"
+                reason = "began before the recovery" if machine.is_former else too_long
+                log.warning("%s: transaction aborted, because it %s", transactional_id, reason)
                 writes.append(self._write(transactional_id, machine, metadata))
         await asyncio.gather(*writes)
 
@@ -321,6 +325,11 @@ class TransactionShard:
             raise ApiError(
                 ErrorCode.INVALID_PRODUCER_ID_MAPPING,
                 f"transactional id {transactional_id!r} is unknown or has expired: initialize the producer first",
+            )
+        if machine.is_former:
+            raise ApiError(
+                ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+                f"the producer id of {transactional_id!r} has ended with a recovery: initialize the producer",
             )
         return machine
 

@@ -30,8 +30,9 @@ _VERB: Final = {True: "committed", False: "aborted"}
 
 
 class TransactionStateMachine:
-    def __init__(self, metadata: TransactionMetadata | None = None) -> None:
+    def __init__(self, metadata: TransactionMetadata | None = None, first_valid_id: int = 0) -> None:
         """`metadata` is the latest state in the log; None if the transactional id is new."""
+        self._first_valid_id = first_valid_id
         self._written = metadata
         self._proposed = metadata
         """The latest state that the log holds, or will hold if no write fails."""
@@ -49,9 +50,14 @@ class TransactionStateMachine:
         return self._written is None and not self._writes
 
     @property
+    def is_former(self) -> bool:
+        """True if the producer id is from before a recovery. Any instance may have any of its epochs."""
+        return self._written is not None and self._written.producer_id < self._first_valid_id
+
+    @property
     def needs_producer_id(self) -> bool:
         """True if the next request may use up the epochs of the producer id, so that it needs a fresh id."""
-        return self._written is None or self._written.epoch >= LAST_EPOCH
+        return self._written is None or self._written.epoch >= LAST_EPOCH or self.is_former
 
     # Writes
 
@@ -85,12 +91,14 @@ class TransactionStateMachine:
         current = self._written
         if self._writes:
             raise _busy("another request of this transactional id is being written")
-        if current is None:
+        if current is None or (self.is_former and current.is_finished):
             assert fresh_id is not None, "a new transactional id needs a producer id"
             new = TransactionMetadata(fresh_id, 0, timeout_ms, TransactionStatus.EMPTY, now_ms)
             return self._propose(new)
         if current.is_decided:
             raise _busy("the markers of the last transaction are not all written")
+        if self.is_former:
+            return self._propose(self._aborted(current, NO_EPOCH, fresh_id, now_ms, is_fence=True))
         repeated = claimed is not None and _is_previous(current, claimed)
         if claimed is not None and claimed != current.identity and not repeated:
             raise _fenced(claimed, current)
@@ -235,13 +243,13 @@ class TransactionStateMachine:
     # Timeouts
 
     def is_overdue(self, now_ms: int) -> bool:
-        """True if the open transaction is older than its timeout."""
+        """True if the open transaction is older than its timeout, or than a recovery."""
         current = self._written
         return (
             current is not None
             and current.status is TransactionStatus.ONGOING
             and not self._writes
-            and current.started_ms + current.timeout_ms < now_ms
+            and (current.started_ms + current.timeout_ms < now_ms or self.is_former)
         )
 
     def abort_overdue(self, fresh_id: int | None, now_ms: int) -> TransactionMetadata | None:

@@ -1,14 +1,14 @@
-"""Keeps nodes apart from their cluster after `sprawl recover-quorum` has given them up as lost.
+"""Keeps nodes apart that have different histories since a run of `sprawl recover-quorum`.
 
-Such a node has the cluster's id and secret, but a metadata log of another history. So no connection between the two
-sides may pass the handshake. The refusal has an error code of its own, at which the lost node stops for good.
+Such nodes share the cluster's id and secret, but not their metadata log. So no connection between them may pass the
+handshake. The server refuses a node that it has given up, with an error code of its own. Its last answer also tells its
+history, which the client compares with its own. Versions up to 0.4.0 send none, and read none.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Container
-from typing import Final
+from typing import Final, Protocol
 
 from sprawl.security.peers import PeerIdentity, PeerRefused
 from sprawl_protocol.errors import ErrorCode
@@ -25,16 +25,14 @@ class PeerGivenUp(PeerRefused):
         )
 
 
-class GivenUpNodes:
-    def __init__(self, directories: Callable[[], Container[str]], refused_by: Callable[[PeerIdentity], None]) -> None:
-        """`directories` returns the ids that this node's metadata has given up. `refused_by` is called with a node
-        whose metadata has given up this node."""
-        self._directories = directories
-        self.refused_by = refused_by
-        self.known = asyncio.Event()
-        """Set once this node has read its metadata, or knows that it has none. Incoming handshakes wait for that."""
+class GivenUpNodes(Protocol):
+    known: asyncio.Event
+    """Set once this node has read its metadata, or knows that it has none. Incoming handshakes wait for that."""
 
-    def check(self, peer: PeerIdentity) -> None:
+    def history(self) -> bytes: ...
+
+    def check_client(self, peer: PeerIdentity) -> None:
         """Raises `PeerGivenUp`."""
-        if peer.directory_id in self._directories():
-            raise PeerGivenUp(peer)
+
+    def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
+        """Raises `PeerRefused`, and may stop this node for good."""

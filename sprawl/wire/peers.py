@@ -214,9 +214,9 @@ class PeerConnections:
         verdict = await _say(client, handshake.answer(challenge.auth_bytes))
         peer = handshake.server()
         if self._given_up is not None:
-            self._given_up.check(peer)  # first, so that two machines which gave up each other do not both stop
-            if verdict.error_code == GIVEN_UP:
-                self._given_up.refused_by(peer)
+            self._given_up.check_server(
+                peer, bytes(verdict.auth_bytes), gave_up_this_node=verdict.error_code == GIVEN_UP
+            )
         if verdict.error_code:
             raise PeerRefused(_readable(verdict.error_message))
         if node_id is not None and peer.node_id != node_id:

@@ -13,7 +13,7 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.cluster_restore import restore_groups
+from sprawl.admin.restored_groups import restore_groups
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode
 from sprawl.objects.probe import MARKER, read_marker
 from sprawl.objects.store import ObjectStore
@@ -310,8 +310,8 @@ def test_restore_skips_damaged_segments_only_with_accept_loss(place: Place) -> N
 
 
 def test_groups_are_empty_and_their_offsets_begin_their_time_anew(place: Place) -> None:
-    found = restore_groups(place.do(read_backup).groups, {("orders", 0): 20}, 5000)
-    assert found.groups == ("audit", "billing")
+    found = restore_groups(place.do(read_backup), {("orders", 0): range(20)}, None, 5000)
+    assert found.groups == {"audit", "billing"}
     read = [decode(key, value) for key, value in found.records[1]]
     groups = {each.group_id: each.stored for each in read if isinstance(each, GroupRecord)}
     assert groups["billing"] is not None

@@ -41,7 +41,7 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
         return []
 
     async def story(runtime: Runtime) -> None:
-        bucket = TierBucket("cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0)
+        bucket = TierBucket("cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, None)
         scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
         with suppress(TimeoutError):
             async with asyncio.timeout(1190):  # the segment is due once in ten minutes

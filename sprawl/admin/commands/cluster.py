@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import posixpath
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
 from typing import Annotated
 
 import typer
@@ -146,6 +147,9 @@ def cluster_restore(
         ),
     ] = "",
     accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Leave out missing and damaged objects.")] = False,
+    newest_offsets: Annotated[
+        bool, typer.Option("--newest-offsets", help="Rewind no group, even if results of its work are lost.")
+    ] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -160,7 +164,13 @@ def cluster_restore(
     from sprawl.config.identity import SECRET_FILE
 
     request = RestoreRequest(
-        posixpath.abspath(data_dir), node_id, _nodes(",".join(others or ()), node_id), cluster, accept_loss, yes
+        posixpath.abspath(data_dir),
+        node_id,
+        _nodes(",".join(others or ()), node_id),
+        cluster,
+        accept_loss,
+        yes,
+        newest_offsets,
     )
     report = in_store(from_, lambda store, runtime: restore(store, runtime, request))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
@@ -182,6 +192,8 @@ def cluster_restore(
             typer.echo(f"not restored: {row.holds}{_some(row.names)}; {row.advice}", err=True)
     split = report.split_transactions
     typer.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
+    for line in _moment_lines(report):
+        typer.echo(line, err=True)
     if yes:
         typer.echo(
             f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
@@ -191,6 +203,29 @@ def cluster_restore(
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"
     typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
+
+
+def _moment_lines(report: RestoreReport) -> Iterator[str]:
+    for named in report.split_transactions.transactions:
+        yield (
+            f"may be split: {named.count} transactions of producer {named.producer_id} in "
+            f"{named.topic}-{named.partition}, offsets {named.first_offset} to {named.last_offset}"
+        )
+    repeated = Counter[str]()
+    for commit in report.commits_rewound:
+        repeated[commit.group] += commit.committed - commit.restored
+    if repeated:
+        yield (
+            f"groups return to {report.moment or 'their oldest known offsets'}, because {report.moment_set_by} may "
+            "lack later records. --newest-offsets keeps their last offsets"
+        )
+    for group, count in sorted(repeated.items()):
+        yield f"group {group} reads {count} offsets again"
+    if report.groups_that_may_skip:
+        yield (
+            f"warning: these groups may skip work whose results are lost: {', '.join(report.groups_that_may_skip)}. "
+            "Next: compare their results, and `group seek` them before they start"
+        )
 
 
 def _some(names: list[str] | None, most: int = 10) -> str:

@@ -1,4 +1,4 @@
-"""`sprawl-admin tier ...`: lists and verifies the contents of the cloud tier."""
+"""`sprawl-admin tier ...`: lists, verifies and releases the contents of the cloud tier."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from sprawl.admin.options import OutputOption, Watch, byte_progress, listed, show
+from sprawl.admin.options import OutputOption, Watch, Yes, byte_progress, listed, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 app = typer.Typer()
 
 _SETTING: Final = "sprawl.tier.url"
+_From = Annotated[str, typer.Option("--from", help="URL of the bucket. Default: from the cluster.", metavar="URL")]
 
 
 @app.command("list")
@@ -38,9 +39,7 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 @app.command("verify")
 def tier_verify(
     where: Target,
-    from_: Annotated[
-        str, typer.Option("--from", help="URL of the bucket. Default: from the cluster.", metavar="URL")
-    ] = "",
+    from_: _From = "",
     deep: Annotated[
         bool, typer.Option("--deep", help="Read all data and compare checksums, not only names and sizes.")
     ] = False,
@@ -90,6 +89,23 @@ def tier_verify(
         )
     if report.findings:
         raise typer.Exit(UNHEALTHY)
+
+
+@app.command("release")
+def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: OutputOption = None) -> None:
+    """List the objects that are kept since a recovery or a restore, and let the cluster delete them.
+
+    They may have records that the cluster has lost. Each region's bucket is released by itself.
+
+    Example: `sprawl-admin tier release --from s3://bucket/prefix --yes`
+    """
+    from sprawl.admin.tier_access import in_store
+    from sprawl.tiers.verify_bucket import release_former_objects
+
+    kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
+    show_rows(kept, output)
+    done = "released: the next sweep deletes them" if yes else "nothing was changed; --yes lets the cluster delete them"
+    typer.echo(done if kept else "no objects of a former cluster are kept", err=True)
 
 
 async def _url(session: Session) -> str:

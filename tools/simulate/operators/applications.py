@@ -39,7 +39,7 @@ _PAUSE: Final = 0.8
 _ANSWER_SECONDS: Final = 3.0
 
 
-class RecordPlace(NamedTuple):
+class ValuePlace(NamedTuple):
     topic: str
     partition: int
 
@@ -47,7 +47,7 @@ class RecordPlace(NamedTuple):
 @dataclass(frozen=True, slots=True)
 class WrittenValue:
     value: bytes
-    place: RecordPlace
+    place: ValuePlace
     offset: int
     sent_at: float
     acknowledged_at: float
@@ -63,7 +63,7 @@ class Booking:
     committed_at: float = math.inf
 
 
-class RegisteredSchema(NamedTuple):
+class AcknowledgedSchema(NamedTuple):
     text: str
     at: float
 
@@ -83,7 +83,7 @@ class Applications:
         """The invoice of each order."""
         self.commits: list[tuple[float, int]] = []
         """Time and offset of the group's commits."""
-        self.schemas: dict[int, RegisteredSchema] = {}
+        self.schemas: dict[int, AcknowledgedSchema] = {}
         self._schema_ids: set[int] = set()
         self._identities: set[tuple[int, int]] = set()
 
@@ -105,7 +105,7 @@ class Applications:
     async def _pause(self, factor: float = 1.0) -> None:
         await asyncio.sleep(2 * factor * _PAUSE * self._runtime.rng.random())
 
-    async def write(self, links: ClientLinks, place: RecordPlace) -> WrittenValue:
+    async def write(self, links: ClientLinks, place: ValuePlace) -> WrittenValue:
         """Sends new values with acks=all until one is acknowledged."""
         while True:
             value, sent_at = self._value(), self._world.now
@@ -125,17 +125,17 @@ class Applications:
     async def produce(self, topic: str) -> None:
         links = self.links()
         while True:
-            await self.write(links, RecordPlace(topic, 0))
+            await self.write(links, ValuePlace(topic, 0))
             await self._pause(2)
 
     async def bill(self) -> None:
         """Writes some orders, later the invoice of each, and commits the order's offset behind its invoice."""
         links = self.links()
         while True:
-            orders = [await self.write(links, RecordPlace(ORDERS, 0)) for _ in range(self._runtime.rng.randint(1, 6))]
+            orders = [await self.write(links, ValuePlace(ORDERS, 0)) for _ in range(self._runtime.rng.randint(1, 6))]
             for order in orders:
                 await self._pause()
-                self.invoices[order.value] = (await self.write(links, RecordPlace(INVOICES, 0))).value
+                self.invoices[order.value] = (await self.write(links, ValuePlace(INVOICES, 0))).value
                 await self._commit(links, order.offset + 1)
 
     async def _commit(self, links: ClientLinks, offset: int) -> None:
@@ -172,7 +172,7 @@ class Applications:
         for index in range(2):
             value, sent_at = self._value(), self._world.now
             offset = await writer.write(index, value)
-            booking.parts.append(WrittenValue(value, RecordPlace(LEDGER, index), offset, sent_at, self._world.now))
+            booking.parts.append(WrittenValue(value, ValuePlace(LEDGER, index), offset, sent_at, self._world.now))
             await self._pause(0.7)
         if self._runtime.rng.random() < 0.2:
             await writer.end(commit=False)
@@ -190,7 +190,7 @@ class Applications:
             if schema_id in self._schema_ids:
                 raise HistoryError(f"schema id {schema_id} has two meanings")
             self._schema_ids.add(schema_id)
-            self.schemas[schema_id] = RegisteredSchema(text, self._world.now)
+            self.schemas[schema_id] = AcknowledgedSchema(text, self._world.now)
             await self._pause(4)
 
     async def ask_registry(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> Any:

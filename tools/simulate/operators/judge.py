@@ -32,7 +32,7 @@ from tools.simulate.operators.applications import (
     VALUE,
     Applications,
     Booking,
-    RecordPlace,
+    ValuePlace,
     WrittenValue,
 )
 from tools.simulate.transactions import stable_offset
@@ -79,7 +79,7 @@ class OperatorJudge:
             if destroyed := self._stored[bucket.name] - _values_in(bucket) - self._offsets.keys():
                 raise HistoryError(f"{bucket.name} had {len(destroyed)} records that are destroyed: {min(destroyed)!r}")
 
-    async def check(self, places: Collection[RecordPlace], promise: PlanPromise) -> None:
+    async def check(self, places: Collection[ValuePlace], promise: PlanPromise) -> None:
         """Reads everything, and then forgets the losses that the plan has named. Raises `HistoryError`."""
         began = self._now()
         readings = await asyncio.gather(*map(self._read, places))
@@ -137,7 +137,7 @@ class OperatorJudge:
             elif json.loads(answer.get("schema", "null")) != json.loads(schema.text):
                 raise HistoryError(f"schema {schema_id} was {schema}, and is {answer}")
 
-    async def _read(self, place: RecordPlace) -> dict[bytes, int]:
+    async def _read(self, place: ValuePlace) -> dict[bytes, int]:
         """Writes a record, and reads all committed ones up to it."""
         offsets: dict[bytes, int] = {}
         links, position, step = self._journal.links(), 0, "takes no record"
@@ -156,7 +156,7 @@ class OperatorJudge:
         raise HistoryError(f"{place.topic}-{place.partition} {step}")
 
 
-def _fetch(place: RecordPlace, offset: int) -> FetchRequest:
+def _fetch(place: ValuePlace, offset: int) -> FetchRequest:
     partition = FetchPartition(partition=place.partition, fetch_offset=offset, partition_max_bytes=1 << 20)
     topic = FetchTopic(topic=place.topic, partitions=[partition])
     return FetchRequest(max_wait_ms=500, min_bytes=1, isolation_level=1, topics=[topic])

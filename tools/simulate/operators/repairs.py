@@ -15,7 +15,8 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE
 from sprawl.contract.restore import RestoreReport
 from sprawl.controller.survivors import PartitionFate
-from sprawl.node.quorum_recovery import RecoveryPlan, RecoveryRefusedError
+from sprawl.node.quorum_recovery import RecoveryPlan
+from sprawl.node.stopped_nodes import RecoveryRefusedError
 from sprawl.objects.errors import StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
@@ -23,7 +24,7 @@ from sprawl.server.recover_quorum import recover_nodes
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import InMemory
-from tools.simulate.operators.applications import GROUP, INVOICES, LEDGER, Booking, RecordPlace, WrittenValue
+from tools.simulate.operators.applications import GROUP, INVOICES, LEDGER, Booking, ValuePlace, WrittenValue
 from tools.simulate.operators.judge import PlanPromise
 from tools.simulate.operators.world import OperatorStory, OperatorWorld, Step
 from tools.simulate.tier import SETTINGS
@@ -149,7 +150,7 @@ async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
         await member.stop()
     world.take_out(member)
     await asyncio.sleep(world.rng.uniform(3, 14))
-    if world.rng.random() < 0.35 and RecordPlace("late", 0) not in world.places:
+    if world.rng.random() < 0.35 and ValuePlace("late", 0) not in world.places:
         with suppress(TimeoutError):
             async with asyncio.timeout(12):
                 await world.create("late", 2)
@@ -216,20 +217,18 @@ async def _recover_on(world: OperatorWorld, member: SimulatedMember, kept: Colle
     return _promise_of_recovery(world, plan, in_bucket)
 
 
-async def _ends_in_bucket(world: OperatorWorld) -> dict[RecordPlace, int]:
+async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
     """Returns the ends that a restore would have. A recovery without --accept-loss must reach them."""
     if not world.story.tiered:
         return {}
-    runtime = world.simulation.driver.runtime
-    request = RestoreRequest("/unused", 1, (), "", accept_loss=True, execute=False)
-    report = await restore(ObjectStore(InMemory(world.tier.bucket, runtime), runtime), runtime, request)
+    report = await _restore_plan(world)
     rows = (row for row in report.partitions if row.last_offset is not None)
-    return {RecordPlace(row.topic, row.partition): row.next_offset for row in rows}
+    return {ValuePlace(row.topic, row.partition): row.next_offset for row in rows}
 
 
-def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[RecordPlace, int]) -> PlanPromise:
+def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[ValuePlace, int]) -> PlanPromise:
     heard = _world_time(world, plan.heard_ms / 1000)
-    parts = {RecordPlace(part.topic.name, part.index): part for part in plan.partitions}
+    parts = {ValuePlace(part.topic.name, part.index): part for part in plan.partitions}
 
     def complete_until(topic: str) -> float:
         fates = {part.fate for place, part in parts.items() if place.topic == topic}
@@ -263,10 +262,17 @@ def _world_time(world: OperatorWorld, wall_seconds: float) -> float:
 # -- restore ----------------------------------------------------------------------------------------------------------
 
 
+async def _restore_plan(world: OperatorWorld) -> RestoreReport:
+    runtime = world.simulation.driver.runtime
+    request = RestoreRequest("/unused", 1, (), "", accept_loss=True, execute=False)
+    return await restore(ObjectStore(InMemory(world.tier.bucket, runtime), runtime), runtime, request)
+
+
 async def restore_all(world: OperatorWorld) -> None:
     """Loses all disks, and restores the cluster on a new machine."""
     await asyncio.sleep(world.rng.uniform(0, 8))
     await _lose_all_but(world, ())
+    plan = await _restore_plan(world)
     member = world.cluster.join()
     member.held = True
     member.config["sprawl.seeds"] = ""
@@ -292,14 +298,14 @@ async def restore_all(world: OperatorWorld) -> None:
     assert report.new_cluster_id is not None, "it was carried out"
     world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))
     world.done["restore"] += 1
-    await _resume(world, [member], _promise_of_restore(world, report))
+    await _resume(world, [member], _promise_of_restore(world, plan))
 
 
 def _promise_of_restore(world: OperatorWorld, report: RestoreReport) -> PlanPromise:
     def time_of(text: str | None) -> float:
         return -math.inf if text is None else _world_time(world, datetime.fromisoformat(text).timestamp())
 
-    rows = {RecordPlace(row.topic, row.partition): row for row in report.partitions}
+    rows = {ValuePlace(row.topic, row.partition): row for row in report.partitions}
     complete_until = time_of(report.complete_until)
 
     def keeps(written: WrittenValue) -> bool:

@@ -18,7 +18,7 @@ from tools.simulate.clients import create
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulate.faults import FaultKind, Nemesis, SimulatedFault
 from tools.simulate.objects import Bucket, InMemory
-from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications, RecordPlace
+from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications, ValuePlace
 from tools.simulate.operators.judge import OperatorJudge, PlanPromise
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulated_runtime import Simulation
@@ -95,7 +95,7 @@ class OperatorWorld:
         self.nemesis = Nemesis(simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list)
         self.calm = asyncio.Lock()
         """No fault goes on while a step holds this lock."""
-        self.places: list[RecordPlace] = []
+        self.places: list[ValuePlace] = []
         self._tasks = asyncio.TaskGroup()
         self._running: dict[str, asyncio.Task[None]] = {}
         self._was_repaired = False
@@ -161,7 +161,7 @@ class OperatorWorld:
         await create(
             links, partitions=partitions, replicas=replicas, min_isr=story.min_isr, topic=topic, settings=settings
         )
-        self.places += [RecordPlace(topic, index) for index in range(partitions)]
+        self.places += [ValuePlace(topic, index) for index in range(partitions)]
 
     async def check(self, promise: PlanPromise | None = None) -> None:
         """Lets the judge read everything. Without the `promise` of a repair, nothing may be lost."""

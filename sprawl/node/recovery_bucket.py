@@ -1,0 +1,183 @@
+"""Reads the bucket for `recover-quorum`, because the cluster may have gone on without the survivors.
+
+The recovery uses newer segments, journals and schemas of the topics that the survivors know. It cannot use newer
+metadata. That is an obstacle, which the operator may accept: the objects then stay (`tiers/former_objects.py`).
+"""
+
+from __future__ import annotations
+
+from sprawl.metadata.own_settings import topic_settings
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Final
+
+from sprawl.contract.diagnosis import some_names
+from sprawl.metadata.cluster_state import STATE_TOPICS, AfterRestore
+from sprawl.metadata.deleted_topics import find_kept
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.recoveries import recoveries_of
+from sprawl.objects.errors import NotFound
+from sprawl.objects.probe import Marker, read_marker, refuse_other_cluster
+from sprawl.objects.store import ObjectStore
+from sprawl.runtime import Runtime
+from sprawl.tiers.backup import CLUSTER, NODE, TIER, BackedPartition, BackedSegment, ClusterBody, TierBody, section_key
+from sprawl.tiers.backup_reading import Backup, read_backup
+from sprawl.tiers.backups import cluster_body
+from sprawl.tiers.catalog import Catalog, SegmentState
+from sprawl.tiers.catalog_repair import better_chain, chain_of, chain_records, journal_records
+from sprawl.tiers.records import TierRecord
+from sprawl.tiers.restorable import Restorable, read_restorable
+from sprawl.tiers.restore_adoption import inherit, uncover_journals
+from sprawl.tiers.segments import LOG, MANIFEST, object_name
+from sprawl.tiers.verify_bucket import list_segments
+
+_NOT_IN_BUCKET: Final = {name for name, item in STATE_TOPICS.items() if item.after_restore is not AfterRestore.RESTORED}
+
+
+@dataclass(frozen=True, slots=True)
+class SurvivingBucket:
+    store: ObjectStore
+    marker: Marker
+    contents: Restorable
+    keys: frozenset[str]
+    """The listed objects of segments."""
+
+    @classmethod
+    async def read(cls, store: ObjectStore, cluster_id: str) -> SurvivingBucket:
+        """Raises `StoreError`, `BadBackup`."""
+        await refuse_other_cluster(store, cluster_id)
+        backup = await read_backup(store, cluster_id)
+        listed = await list_segments(store)
+        marker = await read_marker(store) or Marker(cluster_id, 0)
+        return cls(store, marker, await read_restorable(store, backup, listed, deep=False), frozenset(listed))
+
+    @property
+    def backup(self) -> Backup:
+        return self.contents.plan.backup
+
+    @property
+    def position(self) -> tuple[int, int]:
+        """Returns epoch and offset that the metadata has at least reached. A broker's epoch is an offset."""
+        sections = self.backup.sections
+        offsets = (section.epoch for name, section in sections.items() if name.startswith(NODE))
+        return sections[CLUSTER].epoch, max([self.backup.cluster.metadata_offset or 0, *offsets])
+
+    def leader_epochs(self) -> dict[TopicIdPartition, int]:
+        backup = self.backup
+        epochs = {
+            (topic.id, index): epoch
+            for topic in backup.cluster.topics
+            for index, epoch in enumerate(topic.leader_epochs)
+        }
+        for traces in (backup.tier, backup.extents):
+            epochs |= {key: max(trace.leader_epoch, epochs.get(key, 0)) for key, trace in traces.items()}
+        return epochs
+
+    def is_newer_than(self, image: MetadataImage, heard_ms: int) -> bool:
+        section, offset = self.backup.sections[CLUSTER], self.backup.cluster.metadata_offset
+        return section.time_ms > heard_ms if offset is None else (section.epoch, offset) > (image.epoch, image.offset)
+
+    def obstacles(self, image: MetadataImage, heard_ms: int) -> Iterator[str]:
+        contents = self.contents
+        known = {id_ for recovery in recoveries_of(image) for id_ in (recovery.id, *recovery.replaced)}
+        if self.marker.recovery and self.marker.recovery not in known:
+            yield (
+                f"the cluster of another recovery ({self.marker.recovery}) has used the bucket. If that cluster still "
+                "exists, let this machine join it"
+            )
+        if self.is_newer_than(image, heard_ms):
+            yield from _differences(self.backup.cluster, cluster_body(image))
+        if unknown := sorted(set(contents.new_topics) - image.topics.keys()):
+            yield f"the bucket has records of topics that this machine does not know: {some_names(unknown)}"
+        damages = [*contents.unreadable.values(), *(damage.what for damage in contents.plan.damages)]
+        if damages := damages + [f"{gap.name}, offsets {gap.loss}" for gap in contents.gaps if gap.diskless]:
+            yield f"the bucket is damaged: {some_names(damages)}"
+
+    async def repair(
+        self, runtime: Runtime, image: MetadataImage, catalogs: dict[TopicIdPartition, Catalog], node_id: int
+    ) -> list[TierRecord]:
+        """Changes the catalogs, and returns the records that do the same. Raises `StoreError`."""
+        backup, records = self.backup, list[TierRecord]()
+        for key in sorted(key for key in {*catalogs, *backup.tier, *self.contents.left} if _knows(image, key)):
+            catalog = catalogs.setdefault(key, Catalog())
+            backed = backup.tier.get(key) or BackedPartition(key, -1, ())
+            epoch = max(catalog.leader_epoch, backed.leader_epoch, 0)
+            record = partial(TierRecord.now, runtime, node_id, key=key, leader_epoch=epoch)
+            own = chain_of(catalog)
+            existing = {segment for segment in (*own, *backed.segments) if await self._has(key, segment)}
+            chain = better_chain(own, backed.segments, existing.__contains__)
+            records += _applied(catalog, list(chain_records(catalog, chain, record)))
+            topic = image.topics_by_id.get(key[0])
+            if key in self.contents.left or (topic is not None and topic_settings(image, topic.name).is_diskless):
+                sections = self.contents.left.get(key, ())
+                records += _applied(catalog, list(journal_records(catalog, sections, self.log_start(key), record)))
+        return records
+
+    def log_start(self, key: TopicIdPartition) -> int:
+        extent = self.backup.extents.get(key)
+        return 0 if extent is None else extent.start
+
+    async def _has(self, key: TopicIdPartition, backed: BackedSegment) -> bool:
+        """Looks up what the list lacks, because a list may be outdated."""
+        name = object_name(*key, backed.segment)
+        try:
+            for unlisted in sorted({name + LOG, name + MANIFEST} - self.keys):
+                await self.store.head(unlisted)
+        except NotFound:
+            return False
+        return True
+
+    async def hand_over(
+        self, recovery_id: str, image: MetadataImage, catalogs: Mapping[TopicIdPartition, Catalog]
+    ) -> None:
+        """Prepares the bucket, which the first node claims at its start. Raises `StoreError`."""
+        used, deleted, ends, tails = set[str](), set[str](), dict[TopicIdPartition, int](), []
+        for key, catalog in catalogs.items():
+            if _knows(image, key):
+                used |= {entry.segment.id for entry in catalog.chain}
+                deleted |= {entry.segment.id for entry in catalog.in_state(SegmentState.DELETE_STARTED)}
+                named = [left for left in self.contents.left.get(key, ()) if left.section == catalog.tail.section]
+                ends[key] = max([catalog.tail.log_end, *(left.end_offset for left in named)])
+                tails += named if catalog.tail.until >= 0 else []
+        await inherit(self.store, recovery_id, self.contents, used, ends, deleted)
+        await uncover_journals(self.store, tails)
+        await self._keep_backup(recovery_id)
+
+    async def _keep_backup(self, recovery_id: str) -> None:
+        """Copies the backup for `cluster restore --cluster`, because the recovered cluster overwrites it."""
+        backup = self.backup
+        sections = [section for name, section in backup.sections.items() if not name.startswith(TIER)]
+        tier = replace(backup.sections[CLUSTER], name=f"{TIER}0", body=TierBody(tuple(backup.tier.values())).to_json())
+        cluster = replace(backup.sections[CLUSTER], body={**backup.sections[CLUSTER].body, **backup.cluster.to_json()})
+        name = former_backup(recovery_id)
+        for section in (*(section for section in sections if section.name != CLUSTER), tier, cluster):
+            await self.store.put(section_key(name, section.name), replace(section, cluster_id=name).pack())
+
+
+def former_backup(recovery_id: str) -> str:
+    return f"before-{recovery_id}"
+
+
+def _knows(image: MetadataImage, key: TopicIdPartition) -> bool:
+    return image.partition(*key) is not None or find_kept(image, key[0]) is not None
+
+
+def _applied(catalog: Catalog, records: list[TierRecord]) -> list[TierRecord]:
+    for record in records:
+        refusal = catalog.apply(record)
+        assert refusal is None, f"the bucket has a chain that can be read: {refusal}"
+    return records
+
+
+def _differences(newer: ClusterBody, own: ClusterBody) -> Iterator[str]:
+    """An older retention would delete records, and an older ACL admit a user."""
+
+    def topics(cluster: ClusterBody) -> dict[str, object]:
+        return {topic.name: (topic.id, len(topic.leader_epochs), dict(topic.configs)) for topic in cluster.topics}
+
+    theirs, mine = topics(newer), topics(own)
+    if changed := sorted(name for name in {*theirs, *mine} - _NOT_IN_BUCKET if theirs.get(name) != mine.get(name)):
+        yield f"the bucket shows that these topics were created, changed or deleted later: {some_names(changed)}"
+    if newer.configs != own.configs or (newer.records is not None and set(newer.records) != set(own.records or ())):
+        yield "the bucket has newer settings, users, ACLs or quotas"

@@ -1,0 +1,146 @@
+"""Stops a node for good that does not belong to the recovered cluster which it meets (`wire/given_up.py`).
+
+    the other node                         this node
+    has a recovery that this one lacks     joins if that recovery kept it, and knew all its records; or else stops
+    is of another recovery                 stops if only the other serves clients; if both or none do, the earlier stops
+
+A node that stops changes nothing on its disk. A recovered node looks for other recoveries before it serves clients.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from asyncio.tasks import sleep
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Final
+
+import msgspec
+
+from sprawl.controller.survivors import given_up_directories, went_on_without
+from sprawl.metadata.recoveries import ClusterRecovery, recoveries_of
+from sprawl.raft.quorum import MetadataQuorum
+from sprawl.runtime import Clock
+from sprawl.security.peers import PeerIdentity, PeerRefused
+from sprawl.wire.client import ClientError
+from sprawl.wire.given_up import PeerGivenUp
+from sprawl.wire.peers import PeerConnections
+
+log = logging.getLogger(__name__)
+
+_JOIN_ANEW: Final = (
+    "Move the data directory away, and join with an empty one. `sprawl-admin topic import` reads the records of the "
+    "old directory"
+)
+_ANSWER_SECONDS: Final = 2.0
+_LOOK_SECONDS: Final = 10.0
+_LOOKING_MS: Final = 7 * 86_400_000
+"""Time after a recovery in which nodes call the former addresses."""
+
+
+class RecoveryHistory(msgspec.Struct, frozen=True):
+    recoveries: Sequence[ClusterRecovery] = ()
+    serves: bool = False
+
+    @property
+    def rank(self) -> tuple[bool, int, str]:
+        return self.serves, self.recoveries[-1].time_ms, self.recoveries[-1].id
+
+    def is_rival_of(self, other: RecoveryHistory) -> bool:
+        return any(own.id != theirs.id for own, theirs in zip(self.recoveries, other.recoveries, strict=False))
+
+
+def given_up_by(node_id: int) -> str:
+    return (
+        f"node {node_id} has given up this node with `sprawl recover-quorum`, and the cluster went on without it. "
+        + _JOIN_ANEW
+    )
+
+
+class RecoveryGuard:
+    """Implements `GivenUpNodes`."""
+
+    def __init__(
+        self,
+        me: PeerIdentity,
+        clock: Clock,
+        quorum: Callable[[], MetadataQuorum | None],
+        stop_for_good: Callable[[PeerIdentity, str], None],
+    ) -> None:
+        self._me = me
+        self._clock = clock
+        self._quorum = quorum
+        self._stop_for_good = stop_for_good
+        self._serves = False
+        self.known = asyncio.Event()
+
+    def _own(self) -> RecoveryHistory:
+        quorum = self._quorum()
+        return RecoveryHistory(() if quorum is None else recoveries_of(quorum.image), self._serves)
+
+    def history(self) -> bytes:
+        own = self._own()
+        return msgspec.json.encode(own) if own.recoveries else b""
+
+    def check_client(self, peer: PeerIdentity) -> None:
+        quorum = self._quorum()
+        if quorum is not None and peer.directory_id in given_up_directories(quorum.image):
+            raise PeerGivenUp(peer)
+
+    def check_server(self, peer: PeerIdentity, history: bytes, *, gave_up_this_node: bool) -> None:
+        try:
+            other = msgspec.json.decode(history, type=RecoveryHistory) if history else RecoveryHistory()
+        except msgspec.DecodeError as problem:
+            raise PeerRefused(f"the recoveries of {peer} cannot be read: {problem}") from problem
+        own = self._own()
+        if own.is_rival_of(other):
+            raise self._refuse_rival(peer, own, other)
+        self.check_client(peer)  # first, so that two machines which gave up each other do not both stop
+        missed = other.recoveries[len(own.recoveries) :]
+        if reason := given_up_by(peer.node_id) if gave_up_this_node else self._why_not_to_join(peer, missed):
+            self._stop_for_good(peer, reason)
+            raise PeerRefused(reason)
+
+    def _refuse_rival(self, peer: PeerIdentity, own: RecoveryHistory, other: RecoveryHistory) -> PeerRefused:
+        cause = (
+            f"`sprawl recover-quorum` has run on two machines: {peer} belongs to recovery {other.recoveries[-1].id}, "
+            f"and this node to recovery {own.recoveries[-1].id}"
+        )
+        if own.rank < other.rank:
+            self._stop_for_good(peer, f"{cause}. The cluster of {peer} goes on. {_JOIN_ANEW}")
+        else:
+            log.error("%s. This cluster goes on: make sure that %s stops", cause, peer)
+        return PeerRefused(cause)
+
+    def _why_not_to_join(self, peer: PeerIdentity, missed: Sequence[ClusterRecovery]) -> str:
+        quorum = self._quorum()
+        if not missed or quorum is None or self._me.node_id not in (image := quorum.newest_image()).brokers:
+            return ""
+        if any(self._me.directory_id not in recovery.directories for recovery in missed):
+            return given_up_by(peer.node_id)
+        if went_on_without(missed[0], image):
+            return (
+                f"`sprawl recover-quorum` has run on node {missed[0].node_id}, but this node stayed longer in the "
+                "cluster. It would lose its newer records if it joined. To keep them, stop the recovered nodes, and "
+                f"run the command on this machine. Or else: {_JOIN_ANEW}"
+            )
+        return ""
+
+    async def before_serving(self, peers: PeerConnections) -> None:
+        await self._call_former_nodes(peers)
+        self._serves = True
+
+    async def run(self, peers: PeerConnections) -> None:
+        """Ends with the node."""
+        while True:
+            await self._call_former_nodes(peers)
+            await sleep(_LOOK_SECONDS)
+
+    async def _call_former_nodes(self, peers: PeerConnections) -> None:
+        async def call(address: tuple[str, int]) -> None:
+            with suppress(ClientError, TimeoutError):  # the handshake does all
+                await asyncio.wait_for(peers.identity_at(*address), _ANSWER_SECONDS)
+
+        recent = (each for each in self._own().recoveries if self._clock.wall_ms() < each.time_ms + _LOOKING_MS)
+        await asyncio.gather(*map(call, sorted({address for recovery in recent for address in recovery.addresses})))

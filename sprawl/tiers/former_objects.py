@@ -1,0 +1,146 @@
+"""Keeps the objects of a former cluster from all sweeps, after a recovery or a restore, until their release.
+
+The ids of new segments and journals begin with the id of the recovery. So the name of an object tells who made it,
+whatever the clocks say, and however late it arrives. The cluster deletes only its own objects, and those that the
+recovery has taken over:
+
+    recoveries/<id>/inherited.json   ids of these segments and journals; in the first region only
+    recoveries/<id>/released         written by `sprawl-admin tier release`, in each region's bucket by itself
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+from asyncio.tasks import sleep
+from collections import defaultdict
+from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from typing import Final
+from uuid import UUID
+
+import msgspec
+
+from sprawl.contract.tiers import KeptObjects
+from sprawl.diskless import objects as journals
+from sprawl.objects.contract import ListedObject
+from sprawl.objects.errors import Corrupt, NotFound, StoreError
+from sprawl.objects.probe import Marker, check_owner
+from sprawl.objects.store import ObjectStore
+from sprawl.tiers import segments
+
+log = logging.getLogger(__name__)
+
+_INHERITED: Final = "recoveries/{}/inherited.json"
+_RELEASED: Final = "recoveries/{}/released"
+_LOOK_SECONDS: Final = 10.0
+_LOOKS_PER_LIST: Final = 360
+
+
+async def note_inherited(store: ObjectStore, recovery_id: str, ids: Iterable[str]) -> None:
+    """Raises `StoreError`."""
+    await store.put(_INHERITED.format(recovery_id), json.dumps(sorted(ids)).encode())
+
+
+async def release(store: ObjectStore, recovery_id: str) -> None:
+    """Raises `StoreError`."""
+    await store.put(_RELEASED.format(recovery_id), b"released\n")
+
+
+class FormerObjects:
+    def __init__(self, store: ObjectStore, first: ObjectStore, cluster_id: str, recovery_id: Callable[[], str]) -> None:
+        """`first`: the store of the first region. `recovery_id` returns that of the last recovery, or an empty one."""
+        self.store = store
+        self._first = first
+        self._cluster_id = cluster_id
+        self._recovery_id = recovery_id
+        self._inherited: dict[str, frozenset[str]] = {}
+        self._released = {""}
+        """Ids of recoveries."""
+        self.listed: list[KeptObjects] = []
+        """The result of `watch`."""
+
+    @classmethod
+    def of_owner(cls, store: ObjectStore, marker: Marker) -> FormerObjects:
+        """For a command, which has only the bucket."""
+        return cls(store, store, marker.cluster_id, lambda: marker.recovery)
+
+    def recovery_id(self) -> str:
+        return self._recovery_id()
+
+    async def check_owner(self) -> None:
+        """Call it before a sweep, which would take all objects of a successor for orphans. Raises `ForeignBucket`."""
+        await check_owner(self.store, self._cluster_id, self.recovery_id())
+
+    async def kept(self, ids: Collection[str]) -> frozenset[str]:
+        """Returns the ids of those segments and journals that must stay. Raises `StoreError`."""
+        recovery_id = self.recovery_id()
+        former = frozenset(id_ for id_ in ids if not id_.rpartition("-")[2].startswith(recovery_id))
+        if former and recovery_id not in self._released:
+            former -= await self._inherited_by(recovery_id)
+        return frozenset() if not former or await self._is_released(recovery_id) else former
+
+    async def kept_of(self, objects: Iterable[ListedObject], used: Container[str] = ()) -> list[ListedObject]:
+        """Leaves out the segments and journals that are `used`. Raises `StoreError`."""
+        ids = {listed: id_ for listed in objects if (id_ := _id_in(listed.key)) is not None and id_ not in used}
+        kept = await self.kept(set(ids.values()))
+        return [listed for listed, id_ in ids.items() if id_ in kept]
+
+    async def summary(self, names: Mapping[UUID, str], used: Container[str]) -> list[KeptObjects]:
+        """Lists the bucket. `names`: of the known topics. Raises `StoreError`."""
+        sizes = defaultdict[tuple[str, str], list[int]](list)
+        for root in () if await self._is_released(self.recovery_id()) else (segments.ROOT, journals.ROOT):
+            page = await self.store.list(root)
+            while True:
+                for listed in await self.kept_of(page.objects, used):
+                    sizes[listed.key.rpartition("/")[0] + "/", _content_of(listed.key, names)].append(listed.size)
+                if page.after is None:
+                    break
+                page = await self.store.list(root, after=page.after)
+        return [KeptObjects(prefix, content, len(of), sum(of)) for (prefix, content), of in sizes.items()]
+
+    async def watch(self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]]) -> None:
+        """Keeps `listed` up to date on the controller, for the doctor. Ends with the node."""
+        looks = 0
+        while True:
+            try:
+                if not is_controller() or (self.listed and await self._is_released(self.recovery_id())):
+                    self.listed, looks = [], -1
+                elif looks % _LOOKS_PER_LIST == 0:
+                    self.listed = await self.summary(names(), ())
+                looks += 1
+            except StoreError as problem:
+                log.warning("objects of the former cluster not listed, retrying: %s", problem)
+            await sleep(_LOOK_SECONDS)
+
+    async def _inherited_by(self, recovery_id: str) -> frozenset[str]:
+        """A recovery that could not read the bucket has taken over nothing."""
+        if recovery_id not in self._inherited:
+            key, ids = _INHERITED.format(recovery_id), frozenset[str]()
+            try:
+                ids = msgspec.json.decode(await self._first.get(key), type=frozenset[str])
+            except (NotFound, Corrupt, msgspec.DecodeError) as problem:
+                log.info("%s cannot be read, so all objects of the former cluster stay: %s", key, problem)
+            self._inherited[recovery_id] = ids
+        return self._inherited[recovery_id]
+
+    async def _is_released(self, recovery_id: str) -> bool:
+        if recovery_id not in self._released:
+            try:
+                await self.store.head(_RELEASED.format(recovery_id))
+            except NotFound:
+                return False
+            self._released.add(recovery_id)
+        return True
+
+
+def _id_in(key: str) -> str | None:
+    segment = segments.parse_object_name(key)
+    return journals.journal_in(key) if segment is None else segment[2]
+
+
+def _content_of(key: str, names: Mapping[UUID, str]) -> str:
+    segment = segments.parse_object_name(key)
+    if segment is None:
+        return "a journal of diskless topics"
+    topic_id, index, _ = segment
+    return f"{names[topic_id]}-{index}" if topic_id in names else f"partition {index} of an unknown topic"
