@@ -14,12 +14,12 @@ from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.controller.survivors import PartitionFate, given_up_directories
 from sprawl.controller.wanted_replicas import all_wanted
 from sprawl.metadata.image import MetadataImage
-from sprawl.node.quorum_recovery import RecoveryPlan
-from sprawl.node.stopped_nodes import RecoveryRefusedError
 from sprawl.objects.opening import open_store
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
+from sprawl.server.recovery.plan import RecoveryPlan
+from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import TOPIC_SETTINGS, SimulatedTier
@@ -118,13 +118,19 @@ class Disaster:
         return lost
 
     async def command(
-        self, kept: Collection[int] = (), *, accept_loss: bool = False, wired: Callable[[Runtime], Runtime] = lambda runtime: runtime
+        self,
+        kept: Collection[int] = (),
+        *,
+        accept_loss: bool = False,
+        wired: Callable[[Runtime], Runtime] = lambda runtime: runtime,
     ) -> RecoveryPlan | None:
         async def run(runtime: Runtime) -> RecoveryPlan | None:
             config, tier = BrokerConfig.of({"log.dirs": DIRECTORY}), self.cluster.tier
             directories = [member.config["log.dirs"] for member in self.here]
             opened = open_store if tier is None else tier.open
-            return await recover_nodes(config, runtime, directories, kept, print, opened, execute=True, accept_loss=accept_loss)
+            return await recover_nodes(
+                config, runtime, directories, kept, print, opened, execute=True, accept_loss=accept_loss
+            )
 
         machine = self.survivor.machine
         return await machine.run(run(wired(machine.runtime if machine.process.alive else machine.boot())))

@@ -332,3 +332,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "records of {{ $labels.topic }} have been waiting for {{ $value }} s to be in its table: see the log of {{ $labels.instance }}"
+      - alert: SprawlFormerObjectsKept
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlFormerObjectsKept"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"

@@ -9,12 +9,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Final
 
-from sprawl.admin.restored_groups import RestoredGroups, restore_groups
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
 from sprawl.contract.restore import RestoredPartitionRow, RestoredStateRow, RestoreReport, SplitTransactions
 from sprawl.metadata import records as metadata_records
@@ -25,8 +23,8 @@ from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, ab
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.registry.state import RegistryState
-from sprawl.registry.stored_records import parse_stored, read_batch
+from sprawl.operations.restored_groups import RestoredGroups, restore_groups
+from sprawl.registry.state import highest_schema_id
 from sprawl.runtime import Runtime
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup
@@ -40,7 +38,6 @@ from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transaction
 from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.identifiers import new_uuid, text_of
-from sprawl_protocol.records import headers
 
 _DRAFT: Final = "restoring"
 _HARMLESS: Final = ("lost+found", LOCK_FILE, _DRAFT)
@@ -123,15 +120,6 @@ def _with_unused_ids(backup: Backup, recovery_id: str) -> Backup:
     floor = above_lost_schemas(max(cluster.schema_id_floor, highest_schema_id(backup.schemas or b"")), recovery_id)
     next_id = above_lost_producers(cluster.next_producer_id, recovery_id)
     return replace(backup, cluster=replace(cluster, schema_id_floor=floor, next_producer_id=next_id))
-
-
-def highest_schema_id(batches: bytes) -> int:
-    state = RegistryState()
-    for position, header in headers(batches):
-        for record in () if header.is_control else read_batch(batches, position):
-            with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # no registry wrote it
-                state.apply(bytes(record.key or b""), parse_stored(bytes(record.value or b"null")))
-    return max(state.max_ids.values(), default=0)
 
 
 def _metadata_of(cluster: ClusterBody) -> list[metadata_records.MetadataRecord]:

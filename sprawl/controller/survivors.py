@@ -27,7 +27,6 @@ from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, former_r
 from sprawl.metadata.cluster_state import floor_record, schema_id_floor
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import (
-    ConfigKind,
     MetadataImage,
     Move,
     PartitionImage,

@@ -6,7 +6,6 @@ and error codes, in Kafka's order. `topic_rules/gate.py` judges each outcome.
 
 from __future__ import annotations
 
-from sprawl.metadata.recoveries import above_lost_schemas
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -37,6 +36,7 @@ from sprawl.metadata.own_settings import (
     OwnTopicSettings,
 )
 from sprawl.metadata.records import MetadataRecord, RemoveTopicRecord, TopicRecord
+from sprawl.metadata.recoveries import above_lost_schemas
 from sprawl.metadata.snapshots import partition_record
 from sprawl_protocol.errors import ApiError, ErrorCode
 

@@ -16,14 +16,14 @@ have only 15 bits, so each transactional id gets a new producer id instead (`fir
 
 from __future__ import annotations
 
-from sprawl.metadata.notes import Notes
 from collections.abc import Callable
 from typing import Final
 
 import msgspec
 
-from sprawl.metadata.image import ConfigKind, MetadataImage
-from sprawl.metadata.records import ConfigRecord, MetadataRecord, ProducerIdsRecord
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import Notes
+from sprawl.metadata.records import MetadataRecord, ProducerIdsRecord
 
 QUORUM_EPOCHS_SKIPPED: Final = 100_000
 QUORUM_OFFSETS_SKIPPED: Final = 100_000_000

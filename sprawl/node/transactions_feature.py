@@ -48,10 +48,7 @@ class TransactionsFeature(NodeFeature):
 
     async def _unfinished_producers(self, requester: Requester, _: NoQuery) -> dict[int, list[int]]:
         check_access(self._access, requester, Operation.CLUSTER_ACTION, CLUSTER)
-        return {
-            led.partition: shard.producers_awaiting_markers()
-            for led, shard in self.service.topic.led.loaded()
-        }
+        return {led.partition: shard.producers_awaiting_markers() for led, shard in self.service.topic.led.loaded()}
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {"former transactions": self._former.run()}

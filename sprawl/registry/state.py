@@ -7,12 +7,23 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Any, Final
 from uuid import UUID
 
-from sprawl.registry.stored_records import JsonObject, RegisteredSchema, SchemaRecord, StoredKey, StoredKind, read_key
+from sprawl.registry.stored_records import (
+    JsonObject,
+    RegisteredSchema,
+    SchemaRecord,
+    StoredKey,
+    StoredKind,
+    parse_stored,
+    read_batch,
+    read_key,
+)
 from sprawl.registry.subject_name import GLOBAL_CONTEXT, SubjectName
+from sprawl_protocol.records import headers
 
 DEFAULT_LEVEL: Final = "BACKWARD"
 DEFAULT_MODE: Final = "READWRITE"
@@ -197,3 +208,12 @@ def _targets(schema: RegisteredSchema) -> Iterator[tuple[str, int]]:
     name = SubjectName.of(schema.subject)
     for each in schema.references:
         yield name.reference(each.subject), each.version
+
+
+def highest_schema_id(batches: bytes) -> int:
+    state = RegistryState()
+    for position, header in headers(batches):
+        for record in () if header.is_control else read_batch(batches, position):
+            with suppress(ValueError, KeyError, TypeError, AttributeError, RecursionError):  # no registry wrote it
+                state.apply(bytes(record.key or b""), parse_stored(bytes(record.value or b"null")))
+    return max(state.max_ids.values(), default=0)

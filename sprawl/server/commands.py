@@ -311,8 +311,8 @@ def recover_quorum(
 
     Example: `sprawl recover-quorum --data-dir /var/lib/sprawl --yes`
     """
-    from sprawl.node.stopped_nodes import RecoveryRefusedError
     from sprawl.server.recover_quorum import recover_quorum as run
+    from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
     from sprawl_protocol.errors import ApiError
 
     kept = [node.strip() for node in keep.split(",") if node.strip()]

@@ -19,10 +19,10 @@ from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import LOCK_FILE, SECRET_FILE
 from sprawl.config.members import directory_of, members_of, with_first_id
 from sprawl.controller.node_ids import first_of_block
-from sprawl.node.stopped_nodes import RecoveryRefusedError, stopped_nodes
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import MOVING, directories_below, locked, moving_node
+from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
 from sprawl.storage.directories import METADATA_FILE
 from sprawl_protocol.errors import ApiError
 

@@ -14,9 +14,6 @@ from sprawl.config.identity import SECRET_FILE, secret_in
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.voters import Address, ReplicaKey
-from sprawl.node.quorum_recovery import RecoveryPlan, plan_recovery, recover
-from sprawl.node.recovery_bucket import former_backup
-from sprawl.node.stopped_nodes import RecoveryRefusedError, stopped_nodes
 from sprawl.objects.errors import StoreError
 from sprawl.objects.opening import OpenStore, open_store_here
 from sprawl.objects.store import ObjectStore
@@ -24,6 +21,9 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
+from sprawl.server.recovery.bucket import former_backup
+from sprawl.server.recovery.plan import RecoveryPlan, plan_recovery, recover
+from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
 from sprawl_protocol.identifiers import text_of

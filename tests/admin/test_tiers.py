@@ -13,11 +13,11 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.restored_groups import restore_groups
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode
 from sprawl.objects.probe import MARKER, read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
+from sprawl.operations.restored_groups import restore_groups
 from sprawl.runtime.real import RealRuntime
 from sprawl.testing import Cluster
 from sprawl.tiers import verify_bucket

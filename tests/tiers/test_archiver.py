@@ -51,7 +51,9 @@ class LateTopic:
 def archiver_of(
     tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
 ) -> Archiver:
-    bucket = TierBucket("cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms, tier.in_tier.former)
+    bucket = TierBucket(
+        "cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms, tier.in_tier.former
+    )
     dependencies = unguarded.archiver_dependencies(
         bucket,
         Uploads(bucket, lambda _: (1, {}), 700),

@@ -15,7 +15,7 @@ from sprawl.contract.schemas import RestRequest
 from sprawl.controller.topic_changes import WantedTopic
 from sprawl.metadata.cluster_state import CLUSTER_STATE, STATE_TOPICS
 from sprawl.metadata.features import SHARE_VERSION, FeatureChange
-from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind
+from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, ConfigKind, MetadataImage
 from sprawl.metadata.own_settings import PROTECTION
 from sprawl.metadata.records import ConfigRecord
 from sprawl.metadata.security_image import acl_record, quota_record, scram_record, token_record
@@ -23,7 +23,8 @@ from sprawl.operations.errors import ClusterRefusedError
 from sprawl.security.access import ANONYMOUS, Operation, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
 from sprawl.security.scram import DelegationToken, ScramCredential, ScramMechanism
-from sprawl.tiers.backups import Backups
+from sprawl.tiers.backup import ClusterBody
+from sprawl.tiers.backups import Backups, cluster_body
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DeleteRecordsPartition,
@@ -181,11 +182,14 @@ def test_users_rules_quotas_and_features_are_restored_and_the_rest_is_named() ->
 
 
 def test_restore_names_what_an_older_backup_lacks() -> None:
-    write = Backups._cluster
+    def older(image: MetadataImage) -> ClusterBody:
+        return replace(cluster_body(image), records=None, lost_names={})
 
     async def story(world: TieredWorld) -> None:
-        older = {"_cluster": lambda *args: replace(write(*args), records=None, lost_names={})}
-        with mock.patch.multiple(Backups, _write_schemas=mock.AsyncMock(), **older):
+        with (
+            mock.patch.multiple(Backups, _write_schemas=mock.AsyncMock()),
+            mock.patch("sprawl.tiers.backups.cluster_body", older),
+        ):
             await world.start()
             lost_id = await register(world, "Order")
             await asyncio.sleep(5)

@@ -5,7 +5,6 @@ Records of `__sprawl_tier` take effect at once. What the archiver does in its ro
 
 from __future__ import annotations
 
-from sprawl.tiers.former_objects import FormerObjects
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -26,6 +25,7 @@ from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.fetching import TierFetching
+from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.topic import TierTopic
@@ -66,7 +66,17 @@ class TieredPartition:
         self.store = ObjectStore(InMemory(bucket, runtime), runtime)
         self.topic = cast(TierTopic, TopicAtOnce(self.catalogs))
         counters = TierCounters()
-        self.in_tier = TierBucket("cluster", 1, self.store, self.topic, self.catalogs, runtime, counters, 60_000, FormerObjects(self.store, self.store, "cluster", str))
+        self.in_tier = TierBucket(
+            "cluster",
+            1,
+            self.store,
+            self.topic,
+            self.catalogs,
+            runtime,
+            counters,
+            60_000,
+            FormerObjects(self.store, self.store, "cluster", str),
+        )
         self.uploads = Uploads(self.in_tier, lambda _: (1, {}), 700)
         self.cache = ChunkCache(runtime, "/cache", 1 << 20)
         self.fetching = TierFetching(self.store, self.cache, runtime, counters)

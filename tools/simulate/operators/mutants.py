@@ -6,4 +6,57 @@ from typing import Final
 
 from tools.simulate.planting import Mutant
 
-OPERATOR_MUTANTS: Final[tuple[Mutant, ...]] = ()
+_LOGS: Final = "sprawl.server.recovery.logs:RecoveredLogs"
+_GUARD: Final = "sprawl.node.recovery_guard:RecoveryGuard"
+OPERATOR_MUTANTS: Final = (
+    Mutant("recovery-ignores-the-bucket", f"{_LOGS}.plan", "await self._repair_catalogs(self._bucket)", "pass"),
+    Mutant(
+        "recovery-ignores-newer-topics",
+        "sprawl.server.recover_quorum:recover_nodes",
+        "plan.obstacles and not accept_loss",
+        "False",
+    ),
+    Mutant(
+        "sweeps-delete-former-objects",
+        "sprawl.tiers.former_objects:FormerObjects.kept",
+        "if not former or",
+        "if True or",
+    ),
+    Mutant(
+        "survivor-thinks-it-is-current",
+        "sprawl.server.recovery.plan:plan_recovery",
+        "max(own.heard_ms for _, own in known)",
+        "runtime.clock.wall_ms()",
+    ),
+    Mutant(
+        "schema-ids-go-on",
+        "sprawl.metadata.recoveries:above_lost_schemas",
+        "_at_random(_SCHEMA_IDS_SKIPPED, recovery_id)",
+        "0",
+    ),
+    Mutant(
+        "producer-epochs-go-on",
+        "sprawl.transactions.state_machine:TransactionStateMachine.is_former",
+        "self._first_valid_id",
+        "0",
+    ),
+    Mutant(
+        "former-transactions-hang",
+        "sprawl.node.former_transactions:FormerTransactions._abort_unknown",
+        "if not former:",
+        "if True:",
+    ),
+    Mutant("two-recoveries-both-serve", f"{_GUARD}._refuse_rival", "own.rank < other.rank", "False"),
+    Mutant(
+        "restore-keeps-newest-offsets",
+        "sprawl.operations.restored_groups:_at_moment",
+        "if moment_ms is None:",
+        "if True:",
+    ),
+    Mutant(
+        "restore-names-no-transaction",
+        "sprawl.tiers.restore_moment:_LateTransactions.by_producer",
+        "return spans",
+        "return {}",
+    ),
+)

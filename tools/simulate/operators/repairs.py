@@ -15,12 +15,12 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE
 from sprawl.contract.restore import RestoreReport
 from sprawl.controller.survivors import PartitionFate
-from sprawl.node.quorum_recovery import RecoveryPlan
-from sprawl.node.stopped_nodes import RecoveryRefusedError
 from sprawl.objects.errors import StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import recover_nodes
+from sprawl.server.recovery.plan import RecoveryPlan
+from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import InMemory

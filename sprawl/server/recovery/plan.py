@@ -1,6 +1,6 @@
 """Makes the stopped nodes of one machine the cluster, after the loss of a majority of the voters.
 
-In: their data directories, and the bucket. Out: a plan (`controller/survivors.py` and `recovered_logs.py` decide), and
+In: their data directories, and the bucket. Out: a plan (`controller/survivors.py` and `logs.py` decide), and
 on request changed logs and a new metadata snapshot.
 
 The node with the newest metadata becomes the only voter, and adds the others once they run. Its snapshot is the one
@@ -32,13 +32,13 @@ from sprawl.metadata.image import (
 from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, new_recovery_id
 from sprawl.metadata.snapshots import Snapshot
 from sprawl.metadata.voters import Address, ReplicaKey, Voters
-from sprawl.node.recovered_logs import RecoveredLogs
-from sprawl.node.recovery_bucket import SurvivingBucket
-from sprawl.node.stopped_nodes import RecoveryRefusedError, StoppedNode
 from sprawl.objects.errors import StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.runtime import Runtime
+from sprawl.server.recovery.bucket import SurvivingBucket
+from sprawl.server.recovery.logs import RecoveredLogs
+from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, StoppedNode
 from sprawl.storage.damage_notes import lost_records, was_damage_found
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import BadBackup

@@ -6,7 +6,6 @@ metadata. That is an obstacle, which the operator may accept: the objects then s
 
 from __future__ import annotations
 
-from sprawl.metadata.own_settings import topic_settings
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
@@ -16,6 +15,7 @@ from sprawl.contract.diagnosis import some_names
 from sprawl.metadata.cluster_state import STATE_TOPICS, AfterRestore
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage, TopicIdPartition
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.recoveries import recoveries_of
 from sprawl.objects.errors import NotFound
 from sprawl.objects.probe import Marker, read_marker, refuse_other_cluster

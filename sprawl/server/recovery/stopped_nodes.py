@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from sprawl.metadata.own_settings import topic_settings
 from collections.abc import AsyncIterator, Container, Iterable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, closing
 from dataclasses import dataclass, replace
@@ -19,11 +18,11 @@ from sprawl.metadata.features import check_features
 from sprawl.metadata.image import (
     METADATA_TOPIC,
     METADATA_TOPIC_ID,
-    ConfigKind,
     MetadataImage,
     TopicIdPartition,
     TopicImage,
 )
+from sprawl.metadata.own_settings import topic_settings
 from sprawl.metadata.settings import ClusterSettings
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
 from sprawl.metadata.voters import NOBODY, QuorumState, ReplicaKey, Voters, keep, state_in

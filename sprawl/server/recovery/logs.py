@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from sprawl.metadata.own_settings import topic_settings
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -10,13 +9,14 @@ from functools import partial
 from itertools import pairwise
 from typing import Final
 
-from sprawl.admin.cluster_restore import highest_schema_id
-from sprawl.admin.restored_groups import restore_groups
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition, Survivors, surviving_partitions
 from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, MetadataImage, TopicIdPartition
-from sprawl.node.recovery_bucket import SurvivingBucket
-from sprawl.node.stopped_nodes import StoppedNode
+from sprawl.metadata.own_settings import topic_settings
+from sprawl.operations.restored_groups import restore_groups
+from sprawl.registry.state import highest_schema_id
 from sprawl.runtime import Runtime
+from sprawl.server.recovery.bucket import SurvivingBucket
+from sprawl.server.recovery.stopped_nodes import StoppedNode
 from sprawl.storage.log import Log
 from sprawl.storage.producers import ProducerStates
 from sprawl.tiers.archiver import divergence
@@ -92,7 +92,9 @@ class RecoveredLogs:
             self._take_offsets(self._bucket)
 
     async def _read_logs(self, nodes: Mapping[int, StoppedNode], survivors: Survivors) -> None:
-        topics = [topic for topic in self._image.topics.values() if not topic_settings(self._image, topic.name).is_diskless]
+        topics = [
+            topic for topic in self._image.topics.values() if not topic_settings(self._image, topic.name).is_diskless
+        ]
         holders = {
             (topic.id, part.index): survivors.holders(topic, part) for topic in topics for part in topic.partitions
         }

@@ -1,0 +1,1 @@
+"""Plans and carries out `sprawl recover-quorum`, on stopped nodes. Read `plan.py` first."""
