@@ -9,6 +9,7 @@ from contextlib import suppress
 
 import pytest
 
+from sprawl.controller.config_descriptions import describe_growth_minimum
 from sprawl.controller.wanted_replicas import all_wanted, fewest_replicas
 from sprawl.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
@@ -96,12 +97,14 @@ def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
         await until(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
         second.kill()
         await young.until_more_is_acknowledged()
+        assert young.first.node is not None and young.first.node.services is not None
+        services = young.first.node.services
+        assert [entry.value for entry in describe_growth_minimum(services.settings, quorum.image, TOPIC)] == ["1"]
         second.start()
         young.cluster.join().start()
         await until(lambda: not GROWTH_MINIMA.read(quorum.image))
         await young.until_more_is_acknowledged()
-        assert young.first.node is not None and young.first.node.services is not None
-        logs = [partition.log for partition in young.first.node.services.records.partitions]
+        logs = [partition.log for partition in services.records.partitions]
         assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
         await young.check_records()
 

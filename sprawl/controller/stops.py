@@ -117,10 +117,13 @@ class ReplicaCensus:
         return {self.hosts.get(broker) or frozenset({broker}) for broker in brokers}
 
     def _add(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
+        holders, target = self._hosts_among(in_sync), self._hosts_among(move.target)
+        if len(target) > len(self._hosts_among(move.original)):
+            if len(holders) == 1:
+                self.only_copies.update(holders)
+            if len(target) > 2:  # a stop must not leave one copy again, although writes would go on
+                needed = max(needed, 2)
         at_present, at_best = ReplicaDemand(in_sync, needed), ReplicaDemand(frozenset(move.replicas), needed)
-        holders = self._hosts_among(in_sync)
-        if len(holders) == 1 and len(self._hosts_among(move.target)) > len(self._hosts_among(move.original)):
-            self.only_copies.update(holders)
         needed_hosts = set()
         for host in holders:
             if harm := at_present.harm(host):

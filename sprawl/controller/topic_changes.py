@@ -22,6 +22,7 @@ from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
 from sprawl.metadata.cluster_state import floor_record, schema_id_floor
 from sprawl.metadata.delta import apply, metric_name
+from sprawl.metadata.growth_minimum import copies_needed
 from sprawl.metadata.image import (
     INTERNAL_TOPICS,
     METADATA_TOPIC,
@@ -274,6 +275,7 @@ def _partition_records(
     """Lets replicas on inactive brokers lead later, if too few others are in sync to commit records before."""
     brokers = ground.image.brokers
     slow = frozenset() if config.diskless_enable else stepped_aside(ground.image)
+    min_isr = copies_needed(ground.image, topic.name, config.min_insync_replicas)
     records: list[MetadataRecord] = []
     for index, replicas in enumerate(homes, first):
         isr = tuple(broker for broker in replicas if brokers[broker].active)
@@ -282,8 +284,8 @@ def _partition_records(
                 ErrorCode.INVALID_REPLICATION_FACTOR,
                 f"All brokers for partition {index} are fenced or shutting down. Try again later.",
             )
-        isr = without_slow(isr, slow, config.min_insync_replicas)
-        can_commit = config.diskless_enable or len(isr) >= min(config.min_insync_replicas, len(replicas))
+        isr = without_slow(isr, slow, min_isr)
+        can_commit = config.diskless_enable or len(isr) >= min(min_isr, len(replicas))
         partition = PartitionImage(
             index=index,
             leader=isr[0],

@@ -27,6 +27,7 @@ from sprawl.contract.diagnosis import (
     SubjectType,
 )
 from sprawl.contract.verdicts import VerdictKind
+from sprawl.metadata.growth_minimum import GROWTH_MINIMUM
 from sprawl.operations import listings
 from sprawl.operations.acl_reasons import Settings
 from sprawl.operations.disks import Disk, Held
@@ -150,6 +151,12 @@ LATE = VoterLag(2, 60_000)
         (replace(WELL, settings={"t": {"min.insync.replicas": "4"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "3"}}), "settings", Level.WARNING, "no-spare-replica"),
         (replace(WELL, settings={"t": {"min.insync.replicas": "1"}}), "settings", Level.ADVICE, "one-copy"),
+        (
+            replace(WELL, settings={"t": {"min.insync.replicas": "3", GROWTH_MINIMUM: "1"}}),
+            "settings",
+            Level.ADVICE,
+            "one-copy",
+        ),
         (replace(WELL, unknown={DoctorCheck.DISK: "not served"}), "disk", Level.UNKNOWN, "unchecked"),
         (replace(WELL, alerts=(ALERT,)), "alerts", Level.WARNING, "SprawlCertificateExpiring"),
     ],

@@ -10,7 +10,7 @@ import pytest
 
 from sprawl.controller import departures
 from sprawl.controller.brokers import RAMP
-from sprawl.controller.leadership import LeadershipRules
+from sprawl.controller.leadership import LeadershipRules, changed
 from sprawl.controller.stop_grants import GRANT_SECONDS, STOP_SECONDS, StopGrants
 from sprawl.controller.stops import ReplicaCensus, StopJudge
 from sprawl.metadata.addresses import HOST_LABEL
@@ -79,6 +79,11 @@ CASES = {
         [1],
         [2, 3],
     ),
+    "the third copy is to come": (
+        judge(census(partition((1, 2), (1, 2)), wanted=3, rules=replace(TWO_IN_SYNC, min_insync_replicas=1))),
+        [1, 2],
+        [],
+    ),
     "the last pod has the only copy": (judge(census(partition((3,), (3,)), wanted=3)), [3], [2]),
     "each pod has an only copy": (
         judge(census(*(partition((pod,), (pod,)) for pod in PODS), wanted=3)),
@@ -113,6 +118,13 @@ def test_a_departure_is_refused_if_a_topic_needs_the_brokers() -> None:
     counted = census(partition((1, 2, 11, 12, 13), (1, 2)))
     with pytest.raises(ApiError, match="5 replicas, and 4 brokers would stay"):
         departures.begin(counted.image, 3, counted, voters=1)
+
+
+def test_the_death_of_a_replica_that_is_being_added_stops_no_writes() -> None:
+    growing = replace(partition(PODS, (1, 2)), adding_replicas=(2, 3))
+    record = changed(census(growing).image.topics["orders"], growing, TWO_IN_SYNC, lambda broker: broker != 2)
+    assert record is not None
+    assert (record.isr, record.eligible_leader_replicas) == ([1], None)
 
 
 class Granting:

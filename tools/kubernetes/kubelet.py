@@ -81,6 +81,7 @@ class RigPod:
         self.machine = machine
         self.deleted = threading.Event()
         self.is_gone = False
+        self.is_ready = False
         self.crashes = 0
         self.container: RigContainer | None = None
         self._metadata: Manifest = manifest["metadata"]
@@ -173,6 +174,7 @@ class RigPod:
         return code
 
     def _set_status(self, phase: str, address: str, *, ready: bool = False) -> None:
+        self.is_ready = ready
         condition = {"type": "Ready", "status": str(ready), "lastTransitionTime": f"{datetime.now(UTC):%FT%TZ}"}
         status = {"phase": phase, "podIP": address, "podIPs": [{"ip": address}], "conditions": [condition]}
         if phase in ("Succeeded", "Failed") and self.deleted.is_set():

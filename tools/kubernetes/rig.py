@@ -96,8 +96,9 @@ class KubernetesRig:
             shutil.rmtree(self._disks(machine))
 
     def admin(self, *words: str) -> Any:
-        """Runs `sprawl-admin` in the first pod. Returns its JSON. Raises `RigError`."""
-        return json.loads(self.run_in(f"{RELEASE}-0", "sprawl-admin", *words, "-b", "127.0.0.1:9092", "-o", "json"))
+        """Runs `sprawl-admin` in the first pod that is ready. Returns its JSON. Raises `RigError`."""
+        pod = min((name for name, pod in self.running.items() if pod.is_ready), default=f"{RELEASE}-0")
+        return json.loads(self.run_in(pod, "sprawl-admin", *words, "-b", "127.0.0.1:9092", "-o", "json"))
 
     def _is_settled(self) -> bool:
         if crashed := [pod.name for pod in list(self.pods.values()) if pod.crashes > 2]:
