@@ -152,6 +152,19 @@ class Fabric:
 
 
 @dataclass(slots=True)
+class Bottleneck:
+    """A slow line on which all TCP connections of some links take turns."""
+
+    bytes_per_second: float
+    free_at: float = 0.0
+
+    def pass_through(self, size: int, now: float) -> float:
+        """Returns the time at which the bytes have passed."""
+        self.free_at = max(self.free_at, now) + size / self.bytes_per_second
+        return self.free_at
+
+
+@dataclass(slots=True)
 class Link:
     """Conditions from one node to another. Times in seconds, chances from 0 to 1. May be changed at any moment."""
 
@@ -160,6 +173,7 @@ class Link:
     """Further latency between two sites, which faults leave as it is."""
     jitter: float = 0.0002
     bandwidth: float = 1e9
+    bottleneck: Bottleneck | None = None
     tcp_blocked: bool = False
     tcp_rejected: bool = False
     """True if a firewall answers each packet with a refusal, as a machine does where nothing listens."""

@@ -29,6 +29,7 @@ Segment = bytes | Mark
 
 _FIRST_RETRY: Final = 0.2
 _LONGEST_RETRY: Final = 2.0
+_TURN_BYTES: Final = 16 * 1024
 
 
 class Pipe:
@@ -36,6 +37,7 @@ class Pipe:
         "_arriving",
         "_back",
         "_fabric",
+        "_has_turn",
         "_last",
         "_link",
         "_queue",
@@ -55,6 +57,7 @@ class Pipe:
         self._back = fabric.links.between(sink.node.name, source.node.name)
         self._queue: deque[tuple[float, Segment]] = deque()
         self._last = 0.0
+        self._has_turn = False
         self._arriving = False
         self._retry = _FIRST_RETRY
         self._silent_since: float | None = None
@@ -92,6 +95,10 @@ class Pipe:
         if lost or link.tcp_blocked or not self._sink.node.up or self._is_too_large(queue[0][1]):
             self._try_again()
             return
+        if link.bottleneck is not None and not self._has_turn:
+            self._has_turn = True
+            scheduler.at(link.bottleneck.pass_through(self._cut_turn(), scheduler.now), self._arrive)
+            return
         while queue and queue[0][0] <= scheduler.now and not self._is_too_large(queue[0][1]):
             segment = queue.popleft()[1]
             if segment.__class__ is Mark:
@@ -99,6 +106,9 @@ class Pipe:
             else:
                 self.in_flight -= len(segment)  # type: ignore[arg-type]
                 self._sink.receive(segment)  # type: ignore[arg-type]
+            if self._has_turn:
+                self._has_turn = False
+                break
         if self._back.tcp_blocked and self._source.connected:
             self._watch_for_answer()
         else:
@@ -108,6 +118,15 @@ class Pipe:
             scheduler.at(max(queue[0][0], scheduler.now), self._arrive)
         else:
             self._arriving = False
+
+    def _cut_turn(self) -> int:
+        """Makes one segment of the bytes that pass a bottleneck in one turn. Returns its size."""
+        queue, now, data = self._queue, self._fabric.scheduler.now, b""
+        while queue and queue[0][0] <= now and len(data) < _TURN_BYTES and isinstance(first := queue[0][1], bytes):
+            data += first
+            queue.popleft()
+        queue.extendleft((now, part) for part in (data[_TURN_BYTES:], data[:_TURN_BYTES]) if part)
+        return min(len(data), _TURN_BYTES)
 
     def _is_too_large(self, segment: Segment) -> bool:
         largest = self._link.largest_segment

@@ -1,0 +1,196 @@
+"""The troubles of paired worlds. A scene draws the same sizes with both routings, and notes what its clients get.
+
+A scene asserts the promises that need no comparison.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from random import Random
+from typing import Any, Final
+
+from sprawl.security.access import Operation
+from sprawl_protocol import messages
+from sprawl_protocol.asking import frame_request
+from sprawl_protocol.errors import ErrorCode
+from tools.simulate.pairs.stage import ANSWER_BYTES, REQUEST_BYTES, PairedStage, meanwhile, services_of
+from tools.simulate.pairs.users import VERSION, PairedUser, TopicPartition, fetch_request, produce_request
+
+Scene = Callable[[PairedStage, Random], Awaitable[None]]
+_BYTES_OF_CLIENT: Final = 64 * 1024
+"""Memory that each client may hold beyond the budget."""
+_OLD_RIGHTS_SECONDS: Final = 5.0
+_HUNG_LEADER_SECONDS: Final = 4.0
+
+
+def _sizes(rng: Random, total: int) -> list[int]:
+    """Returns sizes of records that differ, so that their checksums show the order."""
+    largest, sizes = rng.choice([30_000, 200_000, 1_000_000]), list[int]()
+    while sum(sizes) < total:
+        sizes.append(rng.randint(largest // 2, largest))
+    return sizes
+
+
+async def backlog(stage: PairedStage, rng: Random) -> None:
+    """Consumers read records that have left the memory, over a slow line or a fast one."""
+    partitions = await stage.topic(*[[stage.far]] * 3, [rng.choice([stage.far, stage.controller, stage.entry])])
+    sizes, count = _sizes(rng, 600_000), rng.choice([1, 1, 4, 8])
+    await stage.fill(partitions, sizes)
+    consumers = [await stage.user(at=stage.far if number == 3 else stage.entry) for number in range(count)]
+    rate = rng.choice([200_000, 500_000, 1e8]) * count
+    seconds_of_line = count * len(partitions) * sum(sizes) / rate
+    async with stage.bystanders("a backlog"):
+        with stage.slow_line(stage.far, rate), stage.timed("a backlog", 0.5):
+            await asyncio.gather(*(user.read(partitions, len(sizes), in_session=rng.random() < 0.5) for user in consumers))
+    assert stage.notes.seconds["a backlog"][0] < seconds_of_line / 0.8 + 2, "a backlog leaves its line idle"
+    stage.notes.facts["records of a backlog"] = [(dict(user.batches), user.errors) for user in consumers]
+
+
+async def bulk_load(stage: PairedStage, rng: Random) -> None:
+    """A producer sends megabytes at once over a slow line, first in small batches."""
+    partitions = await stage.topic([stage.far])
+    sizes, rate = [100, 200, *_sizes(rng, 1_500_000), 300], rng.choice([200_000, 1_000_000])
+    producer, consumer = await stage.user(), await stage.user()
+    async with stage.bystanders("a bulk load"):
+        with stage.slow_line(stage.far, rate), stage.timed("a bulk load", 0.5):
+            offsets = await asyncio.gather(*(producer.write(partitions[0], size) for size in sizes))
+    await consumer.read(partitions, len(sizes), in_session=True)
+    stage.notes.facts["records of a bulk load"] = offsets, producer.errors, dict(consumer.batches)
+
+
+async def slow_readers(stage: PairedStage, rng: Random) -> None:
+    """Consumers ask for a backlog again and again, and take no answer off their sockets."""
+    partitions, sizes = await stage.topic(*[[stage.far]] * 3), _sizes(rng, 700_000)
+    await stage.fill(partitions, sizes)
+    readers = [await stage.user() for _ in range(rng.randint(14, 20))]
+    frames = frame_request(1, "slow", fetch_request(dict.fromkeys(partitions, 0)), VERSION)
+    limit = ANSWER_BYTES * 5 // 4 + 2 * max(sizes) + len(readers) * _BYTES_OF_CLIENT
+    async with stage.bystanders("slow readers"):
+        clients: list[Any] = [await reader.connection(reader.leaders[partitions[0]]) for reader in readers]
+        for client in clients:
+            client._protocol._transport.pause_reading()
+            client.write_frames(frames * 3)
+        for _ in range(100):
+            await asyncio.sleep(0.02)
+            unsent = sum(client._protocol._transport._peer.get_write_buffer_size() for client in clients)
+            held = max(unsent, *(services_of(member).listeners.answers.taken for member in stage.cluster.up))
+            assert held <= limit, f"slow readers hold {held} bytes of a node, the limit is {limit}"
+
+
+async def odd_requests(stage: PairedStage, rng: Random) -> None:
+    """A client without the right to write sends requests that cannot be passed on as they are."""
+    (partition,) = await stage.topic([stage.far])
+    await stage.deny("odd", Operation.WRITE, partition[0])
+    named = produce_request(partition, 10)
+    named.transactional_id = "x" * rng.randint(11_000, 30_000)
+    text = named.transactional_id.encode()
+    frames = [b"".join(frame_request(1, "", named, version)).replace(text, b"\xff" * len(text)) for version in (7, 12)]
+    framing = sum(map(len, frame_request(1, "", produce_request(partition, REQUEST_BYTES), 7))) - REQUEST_BYTES
+    frames.append(b"".join(frame_request(1, "", produce_request(partition, REQUEST_BYTES - framing), 7)))
+    async with stage.bystanders("odd requests"):
+        with stage.timed("the refusal of odd requests", 0.5):
+            codes = [await _refusal_of(await stage.user("odd"), partition, frame) for frame in rng.sample(frames, 3)]
+    stage.notes.facts["odd requests that are refused for good"] = [bool(code) and not code.retriable for code in codes]
+    user = await stage.user("odd")
+    stage.notes.facts["a denied record"] = await user.write(partition, 10), user.errors
+
+
+async def _refusal_of(user: PairedUser, partition: TopicPartition, frame: bytes) -> ErrorCode:
+    client, version = await user.connection(user.leaders[partition]), int.from_bytes(frame[6:8], "big")
+    answers: asyncio.Queue[memoryview] = asyncio.Queue()
+    async with meanwhile(client.receive_frames(answers.put_nowait)):
+        client.write_frames([frame])
+        kind = messages.ProduceResponse
+        answer = kind.parse(await answers.get(), version, 4 + kind.header_version(version))
+    return ErrorCode(answer.responses[0].partition_responses[0].error_code)
+
+
+async def quota(stage: PairedStage, rng: Random) -> None:
+    """A user writes and reads more than the quota allows at once."""
+    entry = messages.AlterClientQuotasRequestEntryData(
+        entity=[messages.EntityData(entity_type="user", entity_name="limited")],
+        ops=[messages.OpData(key=key, value=50_000.0) for key in ("producer_byte_rate", "consumer_byte_rate")],
+    )
+    await stage.operator.ask(messages.AlterClientQuotasRequest(entries=[entry]))
+    partitions, size = await stage.topic([stage.far]), rng.randint(20_000, 100_000)
+    sizes = [size + number for number in range(700_000 // size)]
+    producer, consumer = await stage.user("limited"), await stage.user("limited")
+    async with stage.bystanders("a quota"):
+        with stage.timed("traffic under a quota", 2):
+            writing = [producer.write(partitions[0], size) for size in sizes]
+            await asyncio.gather(*writing, consumer.read(partitions, len(sizes), in_session=rng.random() < 0.5))
+    stage.notes.facts["records under a quota"] = dict(consumer.batches), producer.was_throttled, consumer.was_throttled
+
+
+async def named_brokers(stage: PairedStage, rng: Random) -> None:
+    """Admin clients find the address of a broker in Metadata, whichever answer has named the broker."""
+    ((name, _),) = await stage.topic([stage.far])
+    for software in ("apache-kafka-java", "librdkafka"):
+        user = await stage.user()
+        await user.ask(messages.ApiVersionsRequest(client_software_name=software, client_software_version="4"), 3)
+        cluster = await user.ask(messages.DescribeClusterRequest())
+        topics = await user.ask(messages.DescribeTopicPartitionsRequest(topics=[messages.TopicRequest(name=name)]))
+        named = {cluster.controller_id, topics.topics[0].partitions[0].leader_id}
+        named.update(broker.broker_id for broker in cluster.brokers)
+        listed = {broker.node_id for broker in (await user.ask(messages.MetadataRequest(topics=[]))).brokers}
+        stage.notes.facts[f"brokers that {software} cannot ask"] = named - listed
+
+
+async def lost_leader(stage: PairedStage, rng: Random) -> None:
+    """The only replica of one partition dies or hangs. Its clients also use a healthy partition."""
+    partitions = _, lost = await stage.topic([stage.controller], [stage.far])
+    producer, consumer, hangs = await stage.user(), await stage.user(), rng.random() < 0.5
+    producer_id = (await producer.ask(messages.InitProducerIdRequest(transactional_id=None))).producer_id
+
+    async def write(sequence: int) -> int:
+        return await producer.write(lost, sequence, producer_id=producer_id, producer_epoch=0, base_sequence=sequence)
+
+    offsets = [await write(0)]
+    slack = _HUNG_LEADER_SECONDS if hangs else 1.0
+    async with stage.traffic("a healthy partition beside a lost leader", slack, producer, consumer, partitions):
+        (stage.far.machine.pause if hangs else stage.far.kill)()
+        writing = asyncio.create_task(write(1))
+        await asyncio.sleep(rng.uniform(5, 12))
+        (stage.far.machine.resume if hangs else stage.far.start)()
+        offsets += [await writing, await write(2)]
+    await consumer.read([lost], len(offsets), in_session=False)
+    stage.notes.facts["offsets across the loss of a leader"] = offsets, len(consumer.batches[lost])
+
+
+async def revoked_right(stage: PairedStage, rng: Random) -> None:
+    """READ is denied while a node is cut off. That node follows one partition, and alone has another one."""
+    partitions = followed, own = await stage.topic([stage.far, stage.entry], [stage.entry])
+    producers = {followed: await stage.user(at=stage.far), own: await stage.user()}
+    readers = [await stage.user("revoked") for _ in range(2)]
+    readers[1].leaders[followed] = stage.entry.name  # as a consumer in the follower's rack
+    await stage.fill(partitions, [10])
+    async with meanwhile(*(reader.read(partitions, in_session=rng.random() < 0.5) for reader in readers)):
+        await asyncio.sleep(1)
+        stage.world.links.block(stage.entry.name, stage.controller.name)
+        if rng.random() < 0.3:
+            stage.world.links.block(stage.entry.name, stage.far.name)
+            del producers[followed]
+        await asyncio.sleep(rng.uniform(0, 3))
+        await stage.deny("revoked", Operation.READ, own[0])
+        await asyncio.sleep(_OLD_RIGHTS_SECONDS)
+        async with meanwhile(*(producer.write(at, 20) for at, producer in producers.items() for _ in range(2))):
+            await asyncio.sleep(1.5)
+    counts = [len(reader.batches[partition]) for reader in readers for partition in partitions]
+    assert counts == [1] * 4, f"denied readers have {counts} records, and one of each partition was allowed"
+
+
+async def no_controller(stage: PairedStage, rng: Random) -> None:
+    """Two of three nodes stop. No right can change, so the third one serves new records."""
+    partitions = await stage.topic([stage.entry])
+    producer, consumer = await stage.user(), await stage.user()
+    async with stage.traffic("a record without a controller", 0.25, producer, consumer, partitions):
+        stage.controller.kill()
+        stage.far.kill()
+        await asyncio.sleep(rng.uniform(5, 7))
+    assert not consumer.errors, f"a cluster without a controller refuses a reader: {consumer.errors}"
+
+
+LOADS: Final[tuple[Scene, ...]] = (backlog, bulk_load, slow_readers, odd_requests, quota, named_brokers)
+FAULTS: Final[tuple[Scene, ...]] = (lost_leader, revoked_right, no_controller)
+"""Each of these ends its world."""
