@@ -114,8 +114,10 @@ def tell(story: Callable[[ThroughOneAddress], Coroutine[None, None, None]], firs
         world.run(whole(), limit=120)
 
 
-@pytest.fixture(params=["relay", "older nodes"])
+@pytest.fixture(params=["relay", "0.4.0", "older nodes"])
 def any_nodes(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    if request.param != "relay":
+        monkeypatch.setattr(records_feature, "RELAY_WITH_WINDOWS", NodeCall[NoQuery, None]("unknown name"))
     if request.param == "older nodes":
         monkeypatch.setattr(records_feature, "RELAY", NodeCall[NoQuery, None]("another name"))
 

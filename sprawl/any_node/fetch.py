@@ -16,15 +16,14 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from sprawl.any_node.leader_sessions import LeaderSessions, RemotePartition, make_due
-from sprawl.any_node.relay import NodeRelays
+from sprawl.any_node.leader_sessions import FetchRelays, LeaderSessions, RemotePartition, has_more, make_due
 from sprawl.handlers.fetch import ANY_REPLICA_SINCE, ConsumerFetch, FetchHandlers, replica_id_of
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
 from sprawl.pending.pending_fetch import FetchServices, Work
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.dispatch import Later, RequestContext
-from sprawl_protocol.batches import select
+from sprawl.wire.memory import MEMORY_SECONDS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 
@@ -36,7 +35,7 @@ _LONGEST_GATHER: Final = 1.0
 
 
 class AnyNodeFetches:
-    def __init__(self, own: FetchHandlers, forwarder: Forwarder, relays: NodeRelays) -> None:
+    def __init__(self, own: FetchHandlers, forwarder: Forwarder, relays: FetchRelays) -> None:
         self.forwarder = forwarder
         self.node_id: int = forwarder.node_id
         self.relays = relays
@@ -68,6 +67,8 @@ class AnyNodeFetch(ConsumerFetch):
         self._at_follower: dict[Wanted, bool] = {}
         """Partitions that were read here as a follower; False if that has failed."""
         self._refill: asyncio.TimerHandle | None = None
+        self._has_grown = False
+        """True if a leader has filled its window since the last refill, so that a larger piece may bring more."""
         self._is_incomplete = False
         """True if the present look must ask a leader, because this node has failed as a follower."""
 
@@ -194,7 +195,7 @@ class AnyNodeFetch(ConsumerFetch):
     def _put_relayed(self, remote: RemotePartition, row: PartitionData) -> None:
         wanted, size = remote.wanted, len(row.records or b"")
         remote.hold(None)
-        remote.leader.is_served = True
+        remote.leader.note_served(remote)
         growth = size - self._relayed.get(wanted, 0)
         self._relayed[wanted] = size
         self.rows[wanted] = row
@@ -205,7 +206,9 @@ class AnyNodeFetch(ConsumerFetch):
         if row.error_code:
             row.high_watermark = UNTOLD
             wanted.topic.traffic.failed_fetches += 1
-        if not size or (self.size < self.request.min_bytes and _has_more(wanted, row)):
+        may_grow = remote.leader.is_behind and growth > 0
+        self._has_grown = self._has_grown or may_grow
+        if not size or (self.size < self.request.min_bytes and not may_grow and has_more(wanted, row)):
             self.is_urgent = True
 
     # -- all leaders ------------------------------------------------------------------------------------------------
@@ -224,21 +227,32 @@ class AnyNodeFetch(ConsumerFetch):
         is_enough = self.is_urgent or self.size >= self.request.min_bytes or self.size >= self.max_bytes
         max_bytes = max(self.max_bytes // len(sessions.leaders), 1)
         prompt_since = -inf
+        is_loading = False
         for leader in sessions.leaders.values():
             if leader.is_served and not is_enough and self._refill is None:
-                self._refill = asyncio.get_running_loop().call_later(_REFILL_SECONDS, self._ask_for_more)
+                pause = 0.0 if self._has_grown else _REFILL_SECONDS
+                self._refill = asyncio.get_running_loop().call_later(pause, self._ask_for_more)
             if leader.is_served or leader.held or not leader.partitions:
                 continue
             if leader.needs_prompt or leader.prompt_since < inf or self.request.max_wait_ms > 0:
                 leader.ask(self.context, self.request, max_bytes, self.session.is_kept)
             if leader.prompt_since < inf:
                 prompt_since = max(prompt_since, leader.prompt_since)
-        if prompt_since == -inf:
+            is_loading = is_loading or leader.is_loading
+        if prompt_since == -inf and not is_loading:
             return None
-        if not (self.size or self.is_urgent):
-            return partial(self._gather, due, _LONGEST_GATHER)
-        seconds = prompt_since + _GATHER_SECONDS - asyncio.get_running_loop().time()
+        seconds = self._seconds_to_gather(prompt_since, is_loading)
         return partial(self._gather, due, seconds) if seconds > 0 else None
+
+    def _seconds_to_gather(self, prompt_since: float, is_loading: bool) -> float:
+        """Returns the time for which the response waits for answers that are on their way."""
+        if self.size and is_loading and self.node.memory.exhausted:
+            self.is_urgent = True  # the piece may wait for the memory of this response
+            return 0.0
+        if (self.size or self.is_urgent) and (self.session.is_kept or not is_loading):
+            return prompt_since + _GATHER_SECONDS - asyncio.get_running_loop().time()
+        left: float = self.session.latest_fetch.at + MEMORY_SECONDS - self.node.clock.monotonic()
+        return min(left, _LONGEST_GATHER)
 
     async def _gather(self, due: list[Wanted], seconds: float) -> None:
         """Waits for news, and adds its partitions to the present look."""
@@ -254,6 +268,7 @@ class AnyNodeFetch(ConsumerFetch):
     def _ask_for_more(self) -> None:
         """The leaders repeat their records together with the newer ones, which replace the rows."""
         self._refill = None
+        self._has_grown = False
         sessions = self._sessions()
         if sessions is None or self.session.sent_until is not self.sent_until:
             return
@@ -270,10 +285,3 @@ class AnyNodeFetch(ConsumerFetch):
             session.due.pop(wanted, None)
             session.due[wanted] = False
         return super()._respond()
-
-
-def _has_more(wanted: Wanted, row: PartitionData) -> bool:
-    """Returns True if the leader has committed more records, which did not fit."""
-    records = memoryview(row.records or b"")
-    _, _, next_offset = select(records, wanted.place.fetch_offset, row.high_watermark, len(records), minimum_one=True)
-    return next_offset < row.high_watermark

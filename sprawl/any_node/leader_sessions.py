@@ -3,19 +3,25 @@
 A leader has one request of the consumer at a time, which waits there for news, also beyond the consumer's own request.
 Its answer is held here until the consumer takes it. The next request then names only the positions that have changed.
 Older nodes, and those without room for a session, are asked for all partitions in short rounds.
+`pieces.py` limits the size of each answer.
 """
 
 from __future__ import annotations
 
 import asyncio
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 from typing import Any, Final
 
+from sprawl.any_node.pieces import FIRST_PIECE, PieceReservation, PieceWindows, next_piece
 from sprawl.any_node.relay import NodeRelays
 from sprawl.handlers.forwarder import Forwarder
 from sprawl.partitions.fetch_sessions import FINAL_EPOCH, INITIAL_EPOCH, NO_SESSION, UNTOLD, FetchSession, Wanted
+from sprawl.pending.pending_fetch import BATCH_PREFIX
 from sprawl.wire.dispatch import RequestContext
+from sprawl.wire.memory import INITIAL_WINDOW, AnswerRecords
+from sprawl_protocol.batches import select
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     FetchPartition,
@@ -32,6 +38,9 @@ _ROUND_MS: Final = 100
 _TIMEOUT_MARGIN: Final = 3.0
 _AWAY_SECONDS: Final = 1.0
 """Time without a request of the consumer after which its sessions end, so that no old answers are held."""
+_BUSY_SECONDS: Final = 10.0
+"""The same for a consumer with a backlog, which needs time for its records. It holds while memory is plentiful."""
+_PIECE_TIMEOUT: Final = 30.0
 _SESSIONS_SINCE: Final = 7
 _LARGEST_EPOCH: Final = 2**31 - 1
 _NO_LEADER: Final = int(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -43,6 +52,20 @@ _SESSION_ERRORS: Final = frozenset(
         ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
     }
 )
+
+
+@dataclass(frozen=True, slots=True)
+class FetchRelays:
+    news: NodeRelays
+    pieces: NodeRelays
+    windows: PieceWindows
+
+
+def has_more(wanted: Wanted, row: PartitionData) -> bool:
+    """Returns True if the leader has committed more records, which did not fit."""
+    records = memoryview(row.records or b"")
+    _, _, next_offset = select(records, wanted.place.fetch_offset, row.high_watermark, len(records), minimum_one=True)
+    return next_offset < row.high_watermark
 
 
 def make_due(wanted: Wanted) -> None:
@@ -73,6 +96,8 @@ class RemotePartition:
     def hold(self, row: PartitionData | None) -> None:
         self.leader.held += (row is not None) - (self.held is not None)
         self.held = row
+        if not self.leader.held and self.leader.memory.size:
+            self.leader.memory.clear()
 
     def move(self) -> None:
         """Follows the consumer to its present position."""
@@ -96,7 +121,7 @@ class RemotePartition:
 class LeaderSession:
     """The partitions of one consumer at one leader."""
 
-    def __init__(self, node: int, relays: NodeRelays) -> None:
+    def __init__(self, node: int, relays: FetchRelays) -> None:
         self.node = node
         self.partitions: dict[object, RemotePartition] = {}
         self.moved: dict[RemotePartition, None] = {}
@@ -112,6 +137,15 @@ class LeaderSession:
         """Time since which the consumer needs an answer that does not wait for news."""
         self.needs_prompt = False
         """True until the request for that answer is sent."""
+        self.is_behind = False
+        """True if the next request is for a piece."""
+        self.is_loading = False
+        """True while a piece waits for memory, or is on its way."""
+        self.memory = AnswerRecords(relays.windows.memory)
+        """Counts the held answer."""
+        self._piece = FIRST_PIECE
+        self._next_batch = 0
+        """Size of the batch that did not fit into the last answer; 0 if there is none."""
         self._relays = relays
         self._id = NO_SESSION
         self._epoch = INITIAL_EPOCH
@@ -127,8 +161,39 @@ class LeaderSession:
         """Sends a request, unless the one under way will do."""
         if self.is_asking and not (self._may_be_replaced and (self.needs_prompt or bool(self.moved))):
             return
+        if self.is_behind:
+            self.is_asking = self.is_loading = True
+            self._may_be_replaced = False
+            loading = self._load_piece(context, consumer, max_bytes, is_kept)
+            self._relays.pieces.keep(asyncio.create_task(loading, name=f"piece from node {self.node}"))
+            return
+        request = self._request(context, consumer, min(max_bytes, INITIAL_WINDOW), is_kept)
+        answered = partial(self._answered, context, self.requests, consumer.min_bytes, request.max_bytes)
+        self._relays.news.ask(self.node, context, request, request.max_wait_ms / 1000 + _TIMEOUT_MARGIN, answered)
+
+    async def _load_piece(self, context: RequestContext, consumer: FetchRequest, max_bytes: int, is_kept: bool) -> None:
+        loop = asyncio.get_running_loop()
+        reservation = PieceReservation(self._relays.windows, self.node)
+        try:
+            size = await reservation.reserve(min(self._piece, max_bytes), self._next_batch)
+            if not size or self._is_closed:
+                self.prompt_since = inf
+                return
+            began, request = loop.time(), self._request(context, consumer, size, is_kept)
+            answers: asyncio.Queue[Any] = asyncio.Queue(1)
+            self._relays.pieces.ask(self.node, context, request, _PIECE_TIMEOUT, answers.put_nowait)
+            outcome = await answers.get()
+            self._answered(context, self.requests, consumer.min_bytes, size, outcome)
+            self._piece = next_piece(max(size, INITIAL_WINDOW), loop.time() - began)
+        finally:
+            reservation.end()
+            self.is_asking = self.is_loading = False
+            self._wake_consumer()
+
+    def _request(self, context: RequestContext, consumer: FetchRequest, max_bytes: int, is_kept: bool) -> FetchRequest:
+        """Returns the next request, which counts as sent."""
         may_stand = is_kept and self._may_have_session and context.api_version >= _SESSIONS_SINCE
-        if not (may_stand and self._relays.is_open(self.node, context)):
+        if not (may_stand and self._relays.news.is_open(self.node, context)):
             self._id, self._epoch = NO_SESSION, FINAL_EPOCH
             wait_ms = _ROUND_MS
         elif self._id == NO_SESSION:
@@ -137,7 +202,7 @@ class LeaderSession:
         else:
             self._epoch = self._epoch % _LARGEST_EPOCH + 1
             wait_ms = _STANDING_MS
-        if self.needs_prompt:
+        if self.needs_prompt or self.is_behind:
             wait_ms = 0
         is_full = self._id == NO_SESSION
         request = FetchRequest(
@@ -157,10 +222,9 @@ class LeaderSession:
         self.is_asking = True
         self.needs_prompt = False
         self._may_be_replaced = wait_ms == _STANDING_MS
-        answered = partial(self._answered, context, self.requests)
-        self._relays.ask(self.node, context, request, wait_ms / 1000 + _TIMEOUT_MARGIN, answered)
+        return request
 
-    def _answered(self, context: RequestContext, number: int, outcome: Any) -> None:
+    def _answered(self, context: RequestContext, number: int, min_bytes: int, max_bytes: int, outcome: Any) -> None:
         is_response = isinstance(outcome, FetchResponse)
         is_success = is_response and not outcome.error_code
         is_latest = number == self.requests
@@ -174,24 +238,44 @@ class LeaderSession:
         if self._is_closed:
             self.close(context)
             return
-        if is_success:
-            self._take(number, outcome)
+        self._next_batch = 0
+        size = self._take(number, outcome) if is_success else 0
+        if self.held:
+            self.memory.add(size)
         if not is_latest:
             return
+        is_much = 2 * size >= INITIAL_WINDOW
+        self.is_behind = self._next_batch > 0 or (
+            is_much and (2 * size >= max_bytes or size < min_bytes or self._has_more())
+        )
         must_reopen = is_response and outcome.error_code in _SESSION_ERRORS
         if not (is_success or must_reopen):
             for remote in self.partitions.values():
                 remote.note(PartitionData(partition_index=remote.place.partition, error_code=_NO_LEADER))
-        if not (self.needs_prompt or must_reopen):
+        if not (self.needs_prompt or must_reopen or self._next_batch):
             self.prompt_since = inf
+        self._wake_consumer()
+
+    def _has_more(self) -> bool:
+        return any(remote.held and has_more(remote.wanted, remote.held) for remote in self.partitions.values())
+
+    def _wake_consumer(self) -> None:
         for remote in self.partitions.values():
             make_due(remote.wanted)  # one is enough, because each look ends with the next requests
             break
 
-    def _take(self, number: int, response: FetchResponse) -> None:
+    def _take(self, number: int, response: FetchResponse) -> int:
+        """Returns the size of the records."""
+        size = 0
         for topic in response.responses:
             topic_key = topic.topic or topic.topic_id.int
             for row in topic.partitions:
+                records = row.records or b""
+                if len(records) == BATCH_PREFIX.size:
+                    self._next_batch = BATCH_PREFIX.size + BATCH_PREFIX.unpack(records)[1]
+                    row.records = b""
+                else:
+                    size += len(records)
                 key: object = (topic_key, row.partition_index)
                 remote = self.partitions.get(key)
                 if remote is not None and number >= remote.named_in:
@@ -201,15 +285,22 @@ class LeaderSession:
                     make_due(remote.wanted)
                 elif key in self.forgotten:
                     self.forgotten[key].note_state(row)
+        return size
+
+    def note_served(self, remote: RemotePartition) -> None:
+        """Puts the partition at the end of the line, because a new session begins in this order."""
+        self.is_served = True
+        self.partitions[remote.key] = self.partitions.pop(remote.key)
 
     def close(self, context: RequestContext) -> None:
         self._is_closed = True
+        self.memory.clear()
         self.partitions.clear()
         self.moved.clear()
         self.forgotten.clear()
-        if self._id != NO_SESSION and self._relays.is_open(self.node, context):
+        if self._id != NO_SESSION and self._relays.news.is_open(self.node, context):
             ending = FetchRequest(session_id=self._id, session_epoch=FINAL_EPOCH)
-            self._relays.ask(self.node, context, ending, _TIMEOUT_MARGIN, _ignore)
+            self._relays.news.ask(self.node, context, ending, _TIMEOUT_MARGIN, _ignore)
         self._id = NO_SESSION
 
 
@@ -217,7 +308,7 @@ class LeaderSessions:
     """All that one consumer's session reads at other nodes."""
 
     def __init__(
-        self, session: FetchSession, context: RequestContext, forwarder: Forwarder, relays: NodeRelays
+        self, session: FetchSession, context: RequestContext, forwarder: Forwarder, relays: FetchRelays
     ) -> None:
         self.partitions: dict[Wanted, RemotePartition] = {}
         self.leaders: dict[int, LeaderSession] = {}
@@ -264,7 +355,10 @@ class LeaderSessions:
                     make_due(wanted)
 
     def _close_if_away(self) -> None:
-        if self._session.is_answering or self._forwarder.clock.monotonic() - self._session.answered_at < _AWAY_SECONDS:
+        is_connected = not (self.context.connection or self.context).is_closed
+        has_backlog = is_connected and any(leader.is_behind for leader in self.leaders.values())
+        seconds = _BUSY_SECONDS if has_backlog and not self._relays.windows.memory.short else _AWAY_SECONDS
+        if self._session.is_answering or self._forwarder.clock.monotonic() - self._session.answered_at < seconds:
             self._timer = asyncio.get_running_loop().call_later(_AWAY_SECONDS, self._close_if_away)
         else:
             self.close()
@@ -274,11 +368,12 @@ class LeaderSessions:
         session = self._session
         session.leaders = None
         self._timer.cancel()
-        for wanted in self.partitions:
-            if wanted in session.partitions:
-                session.due[wanted] = False
         self.partitions.clear()
         for leader in self.leaders.values():
+            for remote in leader.partitions.values():
+                if remote.wanted in session.partitions:
+                    session.due.pop(remote.wanted, None)
+                    session.due[remote.wanted] = False
             leader.close(self.context)
         self.leaders.clear()
 

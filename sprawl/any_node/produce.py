@@ -3,6 +3,9 @@
 The batches of one connection for one partition form a line. They are under way to one node at a time, so a batch for a
 new leader waits until the former leader has answered. A batch is sent again if it was surely not sent, or if it is
 idempotent. If the client must send a batch again, it must also send those that wait behind it.
+
+A client gets its answers in order, so a batch that waits holds up its other partitions. A line therefore waits for a
+leader only once and briefly. It then refuses each batch at once, until a leader has answered.
 """
 
 from __future__ import annotations
@@ -10,14 +13,15 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from functools import partial
+from math import inf
 from typing import Any, Final
 
 from sprawl.any_node.relay import NodeRelays
-from sprawl.handlers.forwarder import MOVED, NOBODY, RETRY_PAUSE, Forwarder
+from sprawl.handlers.forwarder import LEADER_SECONDS, MOVED, NOBODY, RETRY_PAUSE, Forwarder
 from sprawl.handlers.produce import is_repeatable
 from sprawl.routing.leader_hints import LeaderHints
 from sprawl.wire.client import ClientError
-from sprawl.wire.dispatch import Later, Outcome, RequestContext, logged_failure
+from sprawl.wire.dispatch import Hangup, Later, Outcome, RequestContext, logged_failure
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     PartitionProduceData,
@@ -30,24 +34,53 @@ from sprawl_protocol.messages import (
 
 _TIMEOUT_MARGIN: Final = 5.0
 _SHORTEST_TIMEOUT: Final = 0.1
+_UNACKNOWLEDGED_SECONDS: Final = 3.0
+"""Replaces `LEADER_SECONDS` with acks=0, because the client does not send such a batch again."""
+_IN_FLIGHT_SECONDS: Final = 0.05
+"""A batch that arrives so soon after a refusal was sent before the client knew of it. Clients retry after 0.1 s."""
+_FOLLOWING_SECONDS: Final = 1.0
+"""Limits the refusals of such batches, because a client may retry without a pause."""
+_BULK_BYTES: Final = 64 * 1024
+"""A connection with more unanswered bytes uses the relay for bulk loads, for `_BULK_SECONDS`."""
+_BULK_SECONDS: Final = 10.0
 _NO_LEADER: Final = int(ErrorCode.LEADER_NOT_AVAILABLE)
 _TIMED_OUT: Final = int(ErrorCode.REQUEST_TIMED_OUT)
+
+
+class _RoutedProducer:
+    """The batches of one connection."""
+
+    def __init__(self) -> None:
+        self.lines: dict[object, _PartitionLine] = {}
+        """Lines with batches, or without a leader."""
+        self.unanswered_bytes = 0
+        self.bulk_until = -inf
 
 
 class _PartitionLine:
     """The unanswered batches of one connection for one partition."""
 
-    def __init__(self, lines: dict[object, _PartitionLine], key: object) -> None:
-        self.lines = lines
-        """All lines of the connection. An empty line leaves them."""
+    def __init__(self, producer: _RoutedProducer, key: object) -> None:
+        self.producer = producer
         self.key = key
         self.node = NOBODY
+        self.is_bulk = False
         self.under_way = 0
         """Number of batches that `node` has not answered."""
         self.waiting: list[_RoutedBatch] = []
         """In the order of their numbers."""
         self.last_number = 0
         self.is_paused = False
+        self.troubled_since = inf
+        """Arrival of the first batch that has found no leader, since the last answer of one."""
+        self.refused_at = -inf
+        """Time of the last response that gave a batch back; infinite while that response is incomplete."""
+        self.follows_until = -inf
+
+    def would_overtake(self, batch: _RoutedBatch) -> bool:
+        """Returns True if the client has yet to repeat an earlier batch, and no sequence number keeps the order."""
+        is_in_flight = batch.answer.arrival < min(self.refused_at + _IN_FLIGHT_SECONDS, self.follows_until)
+        return is_in_flight and batch.answer.request.acks != 0 and not is_repeatable(batch.data)
 
 
 class _RoutedBatch:
@@ -63,6 +96,10 @@ class _RoutedBatch:
         self.place = len(answer.rows)
         """Position in the request."""
         answer.rows.append(None)
+        self.size = len(data.records or b"")
+        line.producer.unanswered_bytes += self.size
+        self.refusal = _NO_LEADER
+        """The error if the batch finds no leader. It must not deny an earlier attempt whose outcome is unknown."""
 
 
 class _RoutedProduce(Later):
@@ -73,7 +110,8 @@ class _RoutedProduce(Later):
         self.context = context
         self.request = request
         self.seconds = max(request.timeout_ms / 1000, _SHORTEST_TIMEOUT)
-        self.deadline = now + self.seconds
+        self.arrival = now
+        self.refused_lines: list[_PartitionLine] = []
         self.rows: list[PartitionProduceResponse | None] = []
         self.is_abandoned = False
         self._hints = hints
@@ -87,6 +125,7 @@ class _RoutedProduce(Later):
     def put(self, batch: _RoutedBatch, row: PartitionProduceResponse) -> None:
         self.rows[batch.place] = row
         self._answered += 1
+        batch.line.producer.unanswered_bytes -= batch.size
         self._has_errors = self._has_errors or row.error_code != 0
 
     def settle_if_complete(self) -> None:
@@ -102,7 +141,18 @@ class _RoutedProduce(Later):
         response = ProduceResponse(responses=topics)
         if self._has_errors:
             self._hints.add_to_produce(self.context, response)
-        self.settle(response if self.request.acks else None)
+            for line in self.refused_lines:
+                line.refused_at = asyncio.get_running_loop().time()
+        if self.request.acks:
+            self.settle(response)
+        else:
+            self.settle(_hang_up(response) if self._has_errors else None)
+
+
+async def _hang_up(response: ProduceResponse) -> None:
+    """Closes the connection, as a leader does, because a client with acks=0 learns of no refusal otherwise."""
+    codes = [row.error_code for topic in response.responses for row in topic.partition_responses if row.error_code]
+    raise Hangup(f"produced with acks=0 and was refused: {ErrorCode(codes[0]).name}")
 
 
 class AnyNodeProduce:
@@ -111,6 +161,7 @@ class AnyNodeProduce:
         own: Callable[[RequestContext, ProduceRequest], Outcome],
         forwarder: Forwarder,
         relays: NodeRelays,
+        bulk_relays: NodeRelays,
         hints: LeaderHints,
     ) -> None:
         """`own` answers for this node alone."""
@@ -118,6 +169,7 @@ class AnyNodeProduce:
         self._forwarder = forwarder
         self._node_id: int = forwarder.node_id
         self._relays = relays
+        self._bulk_relays = bulk_relays
         self._hints = hints
 
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
@@ -129,33 +181,35 @@ class AnyNodeProduce:
             for topic in request.topic_data
             for data in topic.partition_data
         ]
-        if not leaders or (not connection.routed_batches and leaders.count(self._node_id) == len(leaders)):
-            return self._own(context, request)
         if connection.routed_batches is None:
-            connection.routed_batches = {}
-        lines: dict[object, _PartitionLine] = connection.routed_batches
-        answer = _RoutedProduce(context, request, self._hints, asyncio.get_running_loop().time())
+            connection.routed_batches = _RoutedProducer()
+        producer: _RoutedProducer = connection.routed_batches
+        if not leaders or (not producer.lines and leaders.count(self._node_id) == len(leaders)):
+            return self._own(context, request)
+        now = asyncio.get_running_loop().time()
+        answer = _RoutedProduce(context, request, self._hints, now)
+        batches = _batches_of(answer, producer)
+        if producer.unanswered_bytes > _BULK_BYTES:
+            producer.bulk_until = now + _BULK_SECONDS
+        is_bulk = now < producer.bulk_until
         shares: dict[int, list[_RoutedBatch]] = {}
-        for topic in request.topic_data:
-            topic_key = topic.name or topic.topic_id.int
-            for data in topic.partition_data:
-                key: object = (topic_key, data.index)
-                line = lines.get(key)
-                if line is None:
-                    line = lines[key] = _PartitionLine(lines, key)
-                batch = _RoutedBatch(answer, topic, data, line)
-                node = leaders[batch.place]
-                if line.waiting or (line.under_way and node != line.node):
-                    line.waiting.append(batch)
-                elif node == NOBODY:
-                    line.waiting.append(batch)
-                    self._pause(line)
-                else:
-                    line.node = node
-                    line.under_way += 1
-                    shares.setdefault(node, []).append(batch)
+        for batch in batches:
+            line, node = batch.line, leaders[batch.place]
+            if line.would_overtake(batch):
+                _refuse(batch, _refused(batch, _NO_LEADER))
+            elif line.waiting or (line.under_way and (node != line.node or is_bulk != line.is_bulk)):
+                line.waiting.append(batch)
+            elif node == NOBODY:
+                line.waiting.append(batch)
+                self._go_on(line)
+            else:
+                line.node = node
+                line.is_bulk = is_bulk
+                line.under_way += 1
+                shares.setdefault(node, []).append(batch)
         for node, share in shares.items():
             self._send(node, share)
+        answer.settle_if_complete()
         return answer
 
     def _send(self, node: int, batches: list[_RoutedBatch]) -> None:
@@ -171,7 +225,8 @@ class AnyNodeProduce:
             )
         answered = partial(self._answered, batches)
         if node != self._node_id:
-            self._relays.ask(node, context, request, answer.seconds + _TIMEOUT_MARGIN, answered)
+            relays = self._bulk_relays if batches[0].line.is_bulk else self._relays
+            relays.ask(node, context, request, answer.seconds + _TIMEOUT_MARGIN, answered)
             return
         try:
             self._relays.follow(request, answered, self._own(context, request))
@@ -193,20 +248,27 @@ class AnyNodeProduce:
             line.under_way -= 1
             if not row.error_code or not (row.error_code in MOVED or isinstance(outcome, ClientError)):
                 answer.put(batch, row)
-            elif (was_not_sent or is_repeatable(batch.data)) and self._may_wait(batch):
+                line.troubled_since = inf
+            elif self._may_wait(batch) and (was_not_sent or is_repeatable(batch.data)):
+                if not was_not_sent:
+                    batch.refusal = _TIMED_OUT
                 line.waiting.append(batch)
                 line.waiting.sort(key=_number_of)
                 self._pause(line)
             else:
-                if row.error_code == ErrorCode.BROKER_NOT_AVAILABLE:  # a starting node; clients do not retry this error
-                    row = _refused(batch, _NO_LEADER)
+                if was_not_sent or row.error_code == ErrorCode.BROKER_NOT_AVAILABLE:  # clients do not retry the latter
+                    row = _refused(batch, batch.refusal)
                 completed += _give_back(batch, row)
             completed += self._go_on(line)
         _settle(completed)
 
     def _may_wait(self, batch: _RoutedBatch) -> bool:
-        """An isolated node learns of no new leaders."""
-        is_late = asyncio.get_running_loop().time() + RETRY_PAUSE >= batch.answer.deadline
+        """Decides about a batch that has found no leader. An isolated node learns of no new leaders."""
+        line, answer, now = batch.line, batch.answer, asyncio.get_running_loop().time()
+        line.troubled_since = min(line.troubled_since, answer.arrival)
+        line.follows_until = now + _FOLLOWING_SECONDS
+        seconds = LEADER_SECONDS if answer.request.acks else _UNACKNOWLEDGED_SECONDS
+        is_late = now + RETRY_PAUSE >= line.troubled_since + min(seconds, answer.seconds)
         return not (is_late or batch.answer.is_abandoned or self._forwarder.isolation.is_isolated)
 
     def _pause(self, line: _PartitionLine) -> None:
@@ -223,6 +285,8 @@ class AnyNodeProduce:
         completed: list[_RoutedProduce] = []
         if line.under_way or line.is_paused:
             return completed
+        if line.waiting:
+            line.is_bulk = asyncio.get_running_loop().time() < line.producer.bulk_until
         while line.waiting:
             batch = line.waiting[0]
             node = self._forwarder.leader_of(batch.topic.name, batch.topic.topic_id, batch.data.index)
@@ -231,14 +295,33 @@ class AnyNodeProduce:
                 return completed
             del line.waiting[0]
             if node == NOBODY or batch.answer.is_abandoned:
-                completed += _give_back(batch, _refused(batch, _NO_LEADER))
+                completed += _give_back(batch, _refused(batch, batch.refusal))
             else:
                 line.node = node
                 line.under_way += 1
                 self._send(node, [batch])
-        if not line.under_way:
-            del line.lines[line.key]
+        if not line.under_way and line.troubled_since == inf:
+            del line.producer.lines[line.key]
         return completed
+
+
+def _batches_of(answer: _RoutedProduce, producer: _RoutedProducer) -> list[_RoutedBatch]:
+    batches: list[_RoutedBatch] = []
+    for topic in answer.request.topic_data:
+        topic_key = topic.name or topic.topic_id.int
+        for data in topic.partition_data:
+            key: object = (topic_key, data.index)
+            line = producer.lines.get(key)
+            if line is None:
+                line = producer.lines[key] = _PartitionLine(producer, key)
+            batches.append(_RoutedBatch(answer, topic, data, line))
+    return batches
+
+
+def _refuse(batch: _RoutedBatch, row: PartitionProduceResponse) -> None:
+    batch.answer.put(batch, row)
+    batch.answer.refused_lines.append(batch.line)
+    batch.line.refused_at = inf
 
 
 def _settle(answers: list[_RoutedProduce]) -> None:
@@ -249,12 +332,12 @@ def _settle(answers: list[_RoutedProduce]) -> None:
 
 def _give_back(batch: _RoutedBatch, row: PartitionProduceResponse) -> list[_RoutedProduce]:
     """Refuses a batch and those that wait behind it, which would overtake its repetition. Returns their requests."""
-    batch.answer.put(batch, row)
+    _refuse(batch, row)
     completed = [batch.answer]
     waiting = batch.line.waiting
     while batch.answer.request.acks and waiting and waiting[-1].number > batch.number:
         later = waiting.pop()
-        later.answer.put(later, _refused(later, _NO_LEADER))
+        _refuse(later, _refused(later, later.refusal))
         completed.append(later.answer)
     return completed
 

@@ -11,6 +11,7 @@ leaders, and these wait for new records only briefly.
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import count
@@ -22,6 +23,7 @@ from sprawl.metadata.image import TopicIdPartition
 from sprawl.share.share_sessions import CLOSING, OPENING, ShareSession
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext
+from sprawl.wire.memory import INITIAL_WINDOW, AnswerMemory, AnswerRecords
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -44,6 +46,8 @@ _ROUND_MS: Final = 50
 """Time for which a leader may wait for records, while another one may have some already."""
 _TIMEOUT: Final = 15.0
 """Seconds for a leader's answer. It may have to store acknowledgements, and to load its state before."""
+_WAITING_SHARE: Final = 64
+"""A round that waits for news reserves so many times less, because idle members would take the memory of busy ones."""
 _IN_SESSION: Final = 1
 """Epoch of passed-on requests that do not end the session. Leaders do not count them."""
 _NO_LEADER: Final = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "the partition has no leader at present: retry")
@@ -60,10 +64,11 @@ class _LeaderFetch:
 
 
 class AnyNodeShares:
-    def __init__(self, own: ShareFetchHandlers, forwarder: Forwarder) -> None:
+    def __init__(self, own: ShareFetchHandlers, forwarder: Forwarder, memory: AnswerMemory) -> None:
         """`own` answers for the partitions that this node leads."""
         self._own = own
         self._forwarder = forwarder
+        self._memory = memory
         self._turns = count()
         """Selects the leaders if a member wants fewer records than there are leaders."""
 
@@ -118,7 +123,10 @@ class AnyNodeShares:
         closing = request.share_session_epoch == CLOSING
         leaders = self._by_leader([*session.partitions, *acknowledged], closing=closing)
         without = leaders.pop(NOBODY, [])
-        parts = self._parts(request, leaders)
+        reservation, size = AnswerRecords(self._memory), self._memory.spare // (_WAITING_SHARE if wait_ms else 1)
+        has_room = await reservation.reserve(max(min(size, request.max_bytes), 1), wait_ms / 1000)
+        max_bytes = min(request.max_bytes, max(size, INITIAL_WINDOW))
+        parts = self._parts(request.max_records if has_room else 0, max_bytes, leaders)
 
         async def ask(part: _LeaderFetch) -> Iterable[tuple[TopicIdPartition, ShareFetchResponsePartitionData]]:
             try:
@@ -136,18 +144,21 @@ class AnyNodeShares:
                 if closing or part.max_records or any(partition in acknowledged for partition in part.partitions)
             )
         )
+        reservation.clear()
+        if not parts:
+            await sleep(wait_ms / 1000)  # no leader has waited
         responses = {partition: _refused(partition, _NO_LEADER, partition in acknowledged) for partition in without}
         return responses | {partition: answer for share in answers for partition, answer in share}
 
     def _parts(
-        self, request: ShareFetchRequest, leaders: Mapping[int, Sequence[TopicIdPartition]]
+        self, max_records: int, max_bytes: int, leaders: Mapping[int, Sequence[TopicIdPartition]]
     ) -> list[_LeaderFetch]:
         """Divides the limits evenly, so that the answers together keep them."""
         nodes = list(leaders)
         turn = next(self._turns) % max(len(nodes), 1)
         nodes = nodes[turn:] + nodes[:turn]
-        records, extra = divmod(max(request.max_records, 0), max(len(nodes), 1))
-        size = max(request.max_bytes // max(len(nodes), 1), min(request.max_bytes, 1))
+        records, extra = divmod(max(max_records, 0), max(len(nodes), 1))
+        size = max(max_bytes // max(len(nodes), 1), min(max_bytes, 1))
         return [_LeaderFetch(node, leaders[node], records + (place < extra), size) for place, node in enumerate(nodes)]
 
     # ShareAcknowledge
@@ -199,7 +210,9 @@ class AnyNodeShares:
         """Groups partitions by leader. A request that ends the session also comes to this node, which keeps it."""
         by_leader: dict[int, list[TopicIdPartition]] = {self._forwarder.node_id: []} if closing else {}
         for topic_id, index in dict.fromkeys(partitions):
-            by_leader.setdefault(self._forwarder.leader_of("", topic_id, index), []).append((topic_id, index))
+            leader = self._forwarder.leader_of("", topic_id, index)
+            is_silent = leader in self._forwarder.isolation.unreachable
+            by_leader.setdefault(NOBODY if is_silent else leader, []).append((topic_id, index))
         return by_leader
 
     async def _ask(

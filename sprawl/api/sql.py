@@ -102,6 +102,7 @@ class CallersTopics:
     def settings(self, name: str) -> TopicConfig:
         """Returns the settings of a topic that the caller may read. Raises `ApiError`."""
         check_access(self._services.metadata.authorizer, self._caller, Operation.READ, topic(name))
+        self._services.metadata.old_rights.check(self._caller)
         return self._services.settings.topic(self._services.image(), name)
 
     def masks(self) -> Sequence[str]:

@@ -70,5 +70,7 @@ GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
 """Reserves the next stop for the host of a broker, or tells a reason to wait."""
 RELAY: Final = NodeCall[NoQuery, None]("relay")
 """Turns its connection into a relay."""
+RELAY_WITH_WINDOWS: Final = NodeCall[NoQuery, None]("relay-with-windows")
+"""The same, for a relay with flow control and receipts. Nodes of 0.4.0 lack it."""
 COMMIT_TABLE: Final = NodeCall[OneTopic, None]("tables", lane="tables")
 """Asks the node that writes a topic's table for a commit."""

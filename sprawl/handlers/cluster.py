@@ -8,6 +8,7 @@ makes changes. Between nodes: the quorum's own requests, and UpdateRaftVoter (82
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
@@ -116,7 +117,11 @@ class ClusterHandlers(ApiHandlers):
         # Any node with a controller listener passes requests on to the controller.
         only_voters = request.endpoint_type == _CONTROLLERS and not context.to_controller
         reachable: dict[int, AdvertisedAddress] = {}
-        for broker in image.brokers.values():
+        only_broker = self._endpoints.only_broker(context) if request.endpoint_type == _BROKERS else None
+        brokers = list(image.brokers.values())
+        if only_broker is not None:
+            brokers = [replace(image.brokers[only_broker], fenced=False, rack=None)]
+        for broker in brokers:
             if only_voters and broker.id not in self._quorum.voters.ids:
                 continue
             at = self._endpoints.of(broker, context)

@@ -36,11 +36,12 @@ from sprawl.pending.slow_reads import MUCH, SlowReads
 from sprawl.raft.requests import is_metadata_fetch
 from sprawl.raft.serving import QuorumService
 from sprawl.routing.leader_hints import LeaderHints
+from sprawl.routing.old_rights import OldRights
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, topic
 from sprawl.wire.dispatch import Later, RequestContext
-from sprawl.wire.memory import AnswerMemory
+from sprawl.wire.memory import INITIAL_WINDOW, AnswerMemory
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EpochEndOffset, FetchRequest, FetchResponse
@@ -62,6 +63,7 @@ class FetchHandlers(ApiHandlers):
         max_response_bytes: int,
         quorum: QuorumService | None = None,
         *,
+        old_rights: OldRights,
         nearest: NearestReplica | None = None,
         hints: LeaderHints | None = None,
         throttle: LeaderThrottle | None = None,
@@ -77,6 +79,7 @@ class FetchHandlers(ApiHandlers):
         self.services = FetchServices(
             router,
             authorizer,
+            old_rights,
             clock,
             max_response_bytes,
             memory or AnswerMemory(4 * max_response_bytes),
@@ -161,6 +164,9 @@ class ConsumerFetch(PendingFetch):
         replica, offset = partition.replica, wanted.place.fetch_offset
         until = partition.last_stable_offset if self.with_aborted else replica.high_watermark
         if offset < until or offset > partition.log.log_end_offset:
+            if self.node.old_rights.ends is not None:
+                until = self.node.old_rights.readable_until(self.context, partition, offset, until)
+                self.session.due[wanted] = False
             return self.read(wanted, partition, until)
         knows_end = self.session.id != NO_SESSION and wanted.told_high_watermark == replica.high_watermark == offset
         if replica.insync is None or replica.established or (knows_end and not replica.in_doubt):
@@ -218,7 +224,12 @@ class ConsumerFetch(PendingFetch):
         node, context = self.node, self.context
         expect_cold = partial(_expect_cold, node.router, context, self.session)
         return SlowReads(
-            node.memory, node.read_scheduler, context.connection, expect_cold, with_aborted=self.with_aborted
+            node.memory,
+            node.read_scheduler,
+            context.connection,
+            expect_cold,
+            with_aborted=self.with_aborted,
+            is_piece=context.has_window and self.request.max_bytes > INITIAL_WINDOW,
         )
 
 

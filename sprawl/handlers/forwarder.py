@@ -42,6 +42,8 @@ P = TypeVar("P")
 A = TypeVar("A")
 NOBODY: Final = -1
 RETRY_PAUSE: Final = 0.03
+LEADER_SECONDS: Final = 0.5
+"""Time for which a request waits for a partition's leader. The client's later requests wait behind it."""
 
 
 class Forwarder:

@@ -42,7 +42,7 @@ class AllLogDirs:
 
     DescribeLogDirs names no broker, and here it may reach any of them. So the answer has the directories of all nodes,
     each with its node's number before its path; this node's come first. By these names AlterReplicaLogDirs reaches the
-    nodes that own the directories.
+    nodes that own the directories. A connection that has named its broker (KIP-1242) gets only that broker's directory.
     """
 
     def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
@@ -60,7 +60,8 @@ class AllLogDirs:
             return answer
 
         async def gather(context: RequestContext, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
-            nodes = [forwarder.node_id, *sorted(set(forwarder.alive()) - {forwarder.node_id})]
+            named, alive = (context.connection or context).named_broker, set(forwarder.alive())
+            nodes = [named] if named in alive else [forwarder.node_id, *sorted(alive - {forwarder.node_id})]
             answers = await asyncio.gather(*(of_node(node, context, request) for node in nodes))
             refused = next((answer.error_code for answer in answers if answer.error_code), 0)
             if refused:

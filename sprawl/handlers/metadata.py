@@ -342,6 +342,12 @@ class MetadataHandlers(ApiHandlers):
     def _described(
         self, context: RequestContext, view: _View, found: TopicImage, partitions: Sequence[PartitionImage]
     ) -> DescribeTopicPartitionsResponseTopic:
+        only_broker = self._endpoints.only_broker(context)
+
+        def leader_of(partition: PartitionImage) -> int:
+            leader = view.reachable_leader(found, partition)
+            return leader if only_broker is None or leader == _NO_LEADER else only_broker
+
         return DescribeTopicPartitionsResponseTopic(
             name=found.name,
             topic_id=found.id,
@@ -349,7 +355,7 @@ class MetadataHandlers(ApiHandlers):
             partitions=[
                 DescribeTopicPartitionsResponsePartition(
                     partition_index=partition.index,
-                    leader_id=view.reachable_leader(found, partition),
+                    leader_id=leader_of(partition),
                     leader_epoch=partition.leader_epoch,
                     replica_nodes=list(partition.replicas),
                     isr_nodes=list(partition.isr),

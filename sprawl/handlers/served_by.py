@@ -29,7 +29,7 @@ from typing import Any, Final, TypeVar, cast
 
 from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.handlers.api import refused
-from sprawl.handlers.forwarder import NOBODY, Forwarder, SplitRequest
+from sprawl.handlers.forwarder import LEADER_SECONDS, NOBODY, Forwarder, SplitRequest
 from sprawl.share.partition_state import SharePartitionKey
 from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
@@ -118,7 +118,8 @@ class _PartitionSpread:
     def _node_of(self, item: tuple[Any, Any]) -> int:
         topic, partition = item
         name = str(getattr(topic, "name", "") or getattr(topic, "topic", ""))
-        return self._forwarder.leader_of(name, getattr(topic, "topic_id", NO_ID), _index(partition))
+        leader = self._forwarder.leader_of(name, getattr(topic, "topic_id", NO_ID), _index(partition))
+        return NOBODY if leader in self._forwarder.isolation.unreachable else leader
 
     async def _spread(self, context: RequestContext, request: Any) -> Response | None:
         topics, partitions = _levels(request)
@@ -150,7 +151,7 @@ class _PartitionSpread:
             repeatable=lambda item: self._repeatable(item[1]),
         )
         parts = list(_partitions(request))
-        answers = await spread.ask(parts, timeout)
+        answers = await spread.ask(parts, timeout if context.connection is None else min(timeout, LEADER_SECONDS))
         if getattr(request, "acks", 1) == 0:
             return None
         response: Any = kind()
@@ -519,6 +520,17 @@ class EveryCoordinator(EveryNode, Coordinated):
 
     def keys(self, request: Any) -> None:
         return None
+
+    def route(self, handler: Handler, forwarder: Forwarder) -> Handler:
+        """A client that asks each broker by name gets the whole list once, from the broker that represents all."""
+        of_all = EveryNode.route(self, handler, forwarder)
+
+        def handle(context: RequestContext, request: Any) -> Any:
+            named = (context.connection or context).named_broker
+            is_further_broker = named >= 0 and named != min(forwarder.image.brokers)
+            return type(request).RESPONSE() if is_further_broker else of_all(context, request)
+
+        return for_all_nodes(handler, handle, forwarder)
 
 
 def for_all_nodes(own: Handler, of_all: Handler, forwarder: Forwarder) -> Handler:

@@ -17,6 +17,7 @@ from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.watchers import FetchWait
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.routing.leader_hints import LeaderHints
+from sprawl.routing.old_rights import OldRights
 from sprawl.runtime import Clock
 from sprawl.security.access import Authorizer, Operation, check_access, group, topic
 from sprawl.share.led_share_partition import LedSharePartition
@@ -86,6 +87,7 @@ class ShareFetchHandlers(ApiHandlers):
         memory: AnswerMemory,
         read_scheduler: ReadScheduler,
         in_thread: InThread,
+        old_rights: OldRights,
     ) -> None:
         """`memory` limits unsent answers. `read_scheduler` lets producers go before cold reads. `in_thread` runs long
         functions."""
@@ -94,6 +96,7 @@ class ShareFetchHandlers(ApiHandlers):
         self._clock = clock
         self._max_response_bytes = max_response_bytes
         self._hints = hints
+        self._old_rights = old_rights
         self._memory = memory
         self._read_scheduler = read_scheduler
         self._in_thread = in_thread
@@ -206,7 +209,7 @@ class ShareFetchHandlers(ApiHandlers):
             while True:
                 now = self._clock.monotonic()
                 if now >= deadline or self._has_enough(request, member, shares.values()):
-                    await self._take_all(request, member, shares, fetched, records)
+                    await self._take_all(context, request, member, shares, fetched, records)
                 is_loading = any(share.is_loading for share in shares.values())
                 end = max(deadline, began + _LOADING_SECONDS) if is_loading else deadline
                 if fetched or now >= end:
@@ -245,6 +248,7 @@ class ShareFetchHandlers(ApiHandlers):
 
     async def _take_all(
         self,
+        context: RequestContext,
         request: ShareFetchRequest,
         member: ShareMember,
         shares: dict[TopicIdPartition, LedSharePartition],
@@ -277,6 +281,8 @@ class ShareFetchHandlers(ApiHandlers):
                 await share.loaded()
                 if not await records.reserve(share.partition.log.config.max_message_bytes, MEMORY_SECONDS):
                     return
+                check_access(self._authorizer, context, Operation.READ, topic(share.partition.topic))  # it has waited
+                self._old_rights.check(context, share.partition)
                 if settings.delivery.queue is None:
                     delivered = await deliver(
                         share,

@@ -33,6 +33,7 @@ class DiagnosisFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature) -> None:
         self._clock = node.runtime.clock
         self._authorizer = metadata.authorizer
+        self._old_rights = metadata.old_rights
         self.alerts: Sequence[AlertState] = ()
         self.verdicts: Sequence[Verdict] = ()
         self.traffic_drops: Sequence[TrafficDrop] = ()
@@ -65,10 +66,11 @@ class DiagnosisFeature(NodeFeature):
             return self._authorizer.authorize(requester, operation, resource, quiet=True)
 
         visible = []
+        has_old_rights = self._old_rights.apply_to(requester)
         async for verdict in in_turns(verdict for verdict in self.verdicts if query.group in (None, verdict.group)):
             if not may(Operation.DESCRIBE, group(verdict.group)) or not may(Operation.DESCRIBE, topic(verdict.topic)):
                 continue
-            if verdict.key is not None and not may(Operation.READ, topic(verdict.topic)):
+            if verdict.key is not None and (has_old_rights or not may(Operation.READ, topic(verdict.topic))):
                 verdict = with_fields(verdict, key=None)
             if verdict.transactional_id and not may(Operation.DESCRIBE, transaction(verdict.transactional_id)):
                 causes = tuple(

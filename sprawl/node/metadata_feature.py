@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from sprawl.calls.node_calls import NodeCalls
@@ -32,8 +33,9 @@ from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.leader_hints import LeaderHints
+from sprawl.routing.old_rights import OldRights
 from sprawl.security.access import AllowAll, Authorizer, Operation, Requester, Resource, ResourceType
-from sprawl.security.authorizer import AclAuthorizer
+from sprawl.security.authorizer import AclAuthorizer, is_super_user
 from sprawl.wire.dispatch import RequestContext
 
 log = logging.getLogger(__name__)
@@ -68,6 +70,7 @@ class MetadataFeature(NodeFeature):
         quorum.witness(self.events.witness)
         self.client_journal = ClientJournal(node.runtime.clock.monotonic)
         self.authorizer = self._authorizer()
+        self.old_rights = OldRights(partial(is_super_user, config.super_principals))
 
     def handlers(
         self, quotas: ClientQuotas, settled: WaitUntilApplied, check_may_grow: GrowthCheck

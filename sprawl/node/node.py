@@ -163,6 +163,8 @@ class BrokerNode:
             yield "the disk is full, and writes are refused"
         if self._services is not None and self._services.metadata.endpoints.isolation.is_isolated:
             yield "this node does not reach the controller or other leaders, and sends clients on"
+        if self._services is not None and self._services.metadata.old_rights.ends is not None:
+            yield "this node may have old ACLs, and serves no new records"
         if self._listeners.admission.full:
             yield self._listeners.admission.full
         if self._config.uses_tls:

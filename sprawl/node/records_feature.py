@@ -6,14 +6,17 @@ The broker's registration is here too, because its heartbeats report which roles
 from __future__ import annotations
 
 from collections.abc import Coroutine, Iterable, Mapping
+from functools import partial
 from typing import Any, Final
 
 from sprawl.any_node.fetch import AnyNodeFetches
+from sprawl.any_node.leader_sessions import FetchRelays
+from sprawl.any_node.pieces import PieceWindows
 from sprawl.any_node.produce import AnyNodeProduce
 from sprawl.any_node.relay import NodeRelays, open_relay
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.cluster import ReplicaSelector
-from sprawl.contract.nodes import RELAY
+from sprawl.contract.nodes import RELAY, RELAY_WITH_WINDOWS
 from sprawl.controller.brokers import BrokerRegistration
 from sprawl.controller.cluster_control import HeartbeatTimes
 from sprawl.controller.lifecycle import BrokerLifecycle
@@ -95,7 +98,8 @@ class RecordsFeature(NodeFeature):
             config.max_incremental_fetch_session_cache_slots, _SESSION_EVICTION_SECONDS, node.runtime.rng
         )
         self.read_scheduler = ReadScheduler()
-        metadata.calls.serve(RELAY, open_relay)
+        metadata.calls.serve(RELAY, partial(open_relay, False))
+        metadata.calls.serve(RELAY_WITH_WINDOWS, partial(open_relay, True))
         self._by_rack = config.replica_selector_class is ReplicaSelector.RACK_AWARE
         self._build_upkeep(unwritten)
 
@@ -199,6 +203,7 @@ class RecordsFeature(NodeFeature):
             runtime.clock,
             config.fetch_max_bytes,
             node.quorum.service,
+            old_rights=self._metadata.old_rights,
             nearest=nearest,
             hints=self._metadata.leader_hints,
             throttle=LeaderThrottle(
@@ -232,10 +237,13 @@ class RecordsFeature(NodeFeature):
         )
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        """Batches and fetched records have a relay each, so that large responses do not hold up producers."""
-        peers, hints = self._node.peers, self._metadata.leader_hints
-        produce = AnyNodeProduce(self._produce.produce, forwarder, NodeRelays(peers, forwarder, "relay-produce"), hints)
-        fetch = AnyNodeFetches(self._fetch, forwarder, NodeRelays(peers, forwarder, "relay-fetch"))
+        """Batches and fetched records have two relays each, so that large transfers do not hold up small ones."""
+        relays, hints = partial(NodeRelays, self._node.peers, forwarder), self._metadata.leader_hints
+        produce = AnyNodeProduce(self._produce.produce, forwarder, relays("relay-produce"), relays("relay-bulk"), hints)
+        windows = PieceWindows(self._node.listeners.answers)
+        fetch = AnyNodeFetches(
+            self._fetch, forwarder, FetchRelays(relays("relay-fetch"), relays("relay-pieces"), windows)
+        )
         return {ApiKey.PRODUCE: produce.handle, ApiKey.FETCH: fetch.handle}
 
     async def start(self) -> None:

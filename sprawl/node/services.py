@@ -30,6 +30,7 @@ from sprawl.node.network_feature import NetworkFeature
 from sprawl.node.quotas_feature import QuotasFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
+from sprawl.node.rights_feature import RightsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.sql_feature import SqlFeature
 from sprawl.node.stops_feature import StopsFeature
@@ -94,6 +95,7 @@ class Services(NodeParts):
             deleted_topics,
             disks,
             network,
+            RightsFeature(self, metadata, records),
             stops,
             balancer,
             validation,

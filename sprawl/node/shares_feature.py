@@ -79,7 +79,10 @@ class SharesFeature(NodeFeature):
             node.listeners.answers,
             records.read_scheduler,
             node.runtime.in_thread,
+            metadata.old_rights,
         )
+        self._old_rights = metadata.old_rights
+        self._memory = node.listeners.answers
         metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, ReceiptHandler(self.partitions, metadata.authorizer).acknowledge)
         metadata.calls.serve(DELIVERIES, self._deliveries)
         metadata.calls.serve(WAITING, self._waiting)
@@ -106,6 +109,7 @@ class SharesFeature(NodeFeature):
         records = []
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
+            self._old_rights.check(requester, share.partition)
             records += await share.waiting(query.most, self._in_thread)
         return records
 
@@ -119,7 +123,7 @@ class SharesFeature(NodeFeature):
         return (self.fetch, ShareStateHandlers(self.state.coordinator, self._access))
 
     def any_node_routes(self, forwarder: Forwarder) -> Mapping[ApiKey, Handler]:
-        return AnyNodeShares(self.fetch, forwarder).routes()
+        return AnyNodeShares(self.fetch, forwarder, self._memory).routes()
 
     async def start(self) -> None:
         self._quorum.subscribe(self.state.topic.image_changed)

@@ -8,6 +8,7 @@ straight from memory, without a task. All others come from `slow_reads.py`. `fet
 from __future__ import annotations
 
 import asyncio
+import struct
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -22,6 +23,7 @@ from sprawl.pending.read_scheduler import PASS_BYTES, ReadScheduler
 from sprawl.pending.request_timeouts import RequestTimeout, RequestTimeouts
 from sprawl.pending.slow_reads import SlowReads, aborted_of
 from sprawl.routing.leader_hints import LeaderHints
+from sprawl.routing.old_rights import OldRights
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
@@ -29,7 +31,7 @@ from sprawl.runtime.turns import TURN
 from sprawl.security.access import Authorizer
 from sprawl.storage.reading import LogPart
 from sprawl.wire.dispatch import Later, RequestContext
-from sprawl.wire.memory import AnswerMemory
+from sprawl.wire.memory import INITIAL_WINDOW, AnswerMemory
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
@@ -37,6 +39,8 @@ from sprawl_protocol.primitives import Buffer
 _STORAGE_ERROR_SINCE: Final = 6
 _LOOK_BYTES: Final = PASS_BYTES // TURN
 """A look at a partition counts as so many bytes of a turn."""
+BATCH_PREFIX: Final = struct.Struct(">qI")
+"""An offset, and the size of the batch's rest. A relay gets only this of a batch that exceeds its window."""
 Work = Callable[[], Awaitable[None]]
 """Something that must be awaited before a fetch goes on."""
 
@@ -47,6 +51,7 @@ class FetchServices:
 
     router: Router
     authorizer: Authorizer
+    old_rights: OldRights
     clock: Clock
     max_response_bytes: int
     memory: AnswerMemory
@@ -252,7 +257,10 @@ class PendingFetch(Later):
                 return
             if session.sent_until is not self.sent_until:
                 return
-            if read.next_offset > offset:  # also behind a gap without records
+            if self.context.has_window and read.size > max(self.request.max_bytes, INITIAL_WINDOW):
+                self._put_row(wanted, partition, BATCH_PREFIX.pack(offset, read.size - BATCH_PREFIX.size))
+                self.size = self.max_bytes  # so that this batch stays first in line
+            elif read.next_offset > offset:  # also behind a gap without records
                 wanted.topic.traffic.bytes_out += read.size
                 self.count_slow_read(partition, read.size, is_first=wanted not in self.sent_until)
                 gathered.add(read.buffers, read.size, aborted_of(read.aborted))

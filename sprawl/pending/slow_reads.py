@@ -65,8 +65,11 @@ class SlowReads:
         *,
         by_follower: bool = False,
         with_aborted: bool = False,
+        is_piece: bool = False,
     ) -> None:
-        """`expect_cold` is called before the first wait for the cloud tier."""
+        """`expect_cold` is called before the first wait for the cloud tier.
+
+        `is_piece`: another node holds memory for this fetch, which therefore must not wait for memory here."""
         self.held = AnswerRecords(memory)
         """Parts of files take no memory."""
         self.gathered: dict[Wanted, GatheredRecords] = {}
@@ -80,6 +83,7 @@ class SlowReads:
         self._expect_cold = expect_cold
         self._by_follower = by_follower
         self._with_aborted = with_aborted
+        self._is_piece = is_piece
         self._size_in_files = 0
         self._gives_way_from = 0
         """Size of the response from which on producers go first again. Many small partitions give way together."""
@@ -142,14 +146,14 @@ class SlowReads:
     ) -> LogRead | LogPart:
         memory, minimum_one, with_aborted = self._memory, not size, self._with_aborted
         nothing = LogRead([], 0, offset)
-        room = min(limit, memory.room)
+        room = limit if self._is_piece else min(limit, memory.room)
         if room <= 0 and not minimum_one:
             return nothing
         gives_way = room >= MUCH and size >= self._gives_way_from and not partition.log.reader.in_memory(offset)
         if gives_way:
             self._gives_way_from = size + PASS_BYTES
             await self._scheduler.reader_may()
-        if memory.exhausted:  # small batches are always sent
+        if memory.exhausted and not self._is_piece:  # small batches are always sent
             now = partition.read_now(offset, min(limit, MUCH), until, False, with_aborted)
             if now is not None and now.next_offset > offset:
                 return now
@@ -162,7 +166,7 @@ class SlowReads:
             self._expect_cold()
             self._expect_cold = None
         largest = partition.log.config.max_message_bytes if minimum_one else 0
-        if not await self.held.reserve(max(room, largest), MEMORY_SECONDS):
+        if not (self._is_piece or await self.held.reserve(max(room, largest), MEMORY_SECONDS)):
             self.waited_in_vain = True
             return nothing
         loaded = await partition.read(offset, room, until, minimum_one, with_aborted)

@@ -12,6 +12,7 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from math import inf
 from typing import Final, TypeVar
 
 from sprawl.metadata.addresses import AddressBook
@@ -70,6 +71,8 @@ class Follower:
         """Scope of a request that ends when another leader is to be followed."""
         self.current_at: float | None = None
         """Monotonic time of the last fetch after which the disk had all committed records."""
+        self.image_current_at = -inf
+        """The same for the image, which does not wait for a slow disk."""
         self._next_guess = 0
         self._fetch_request = FetchRequest()
         """The latest request, and the values from which it was built. The next one is the same until one of them
@@ -176,6 +179,8 @@ class Follower:
             )
             if caught_up:
                 self.current_at = asked_at
+            if 0 < data.high_watermark <= raft.high_watermark:
+                self.image_current_at = asked_at
             self._heard(data.high_watermark)
 
     async def _once_there_is_room(self, work: Awaitable[None]) -> None:

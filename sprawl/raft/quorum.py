@@ -141,6 +141,12 @@ class MetadataQuorum:
             raise ApiError(ErrorCode.NOT_CONTROLLER, "Another node may be the controller now: retry.")
 
     @property
+    def image_current_at(self) -> float:
+        """The latest time at which `image` had all committed records, by the event loop's clock."""
+        is_sure = self.in_charge and self._replica.raft.surely_leads(self._replica.clock.monotonic())
+        return asyncio.get_running_loop().time() if is_sure else self._follower.current_at
+
+    @property
     def leader_id(self) -> int:
         """Node id of the leader; NOBODY (-1) if none is known."""
         return self._replica.raft.leader_id if self._replica.started else NOBODY

@@ -7,18 +7,25 @@ for all. Each listener has its own routing.
 
 With `any`, clients see a single broker. Several clients (librdkafka up to 2.0, kafkajs) keep one broker per address,
 and would search for the others forever. The visible broker is the registered one with the least id, alive or not. Its
-id stays while leaders change, and the node that the client reaches answers for it. Operators still see every broker and
-the true leaders, in DescribeCluster and DescribeTopicPartitions, through tunnels, and over HTTP.
+id stays while leaders change, and the node that the client reaches answers for it. Tunnels and the HTTP API show every
+broker and the true leaders.
+
+Java's clients keep brokers by id, and their tools ask single brokers. So they get all brokers, each with the one
+address, while Metadata still names one leader. DescribeCluster and DescribeTopicPartitions name only listed brokers.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass
+from typing import Final
 
 from sprawl.metadata.image import BrokerImage, MetadataImage
 from sprawl.routing.isolation import Isolation
 from sprawl.wire.dispatch import RequestContext
+
+_JAVA: Final = "apache-kafka-java"
+_OWN_SOFTWARE: Final = "sprawl"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +85,12 @@ class Endpoints:
         if client.listener not in self._any_node_listeners or sees_all or not reachable:
             return Routes(reachable, reachable, None)
         representative = min(self._image().brokers)
-        return Routes(reachable, {representative: next(iter(reachable.values()))}, representative)
+        shown = {representative: next(iter(reachable.values()))}
+        return Routes(reachable, shown | reachable if client.software_name == _JAVA else shown, representative)
+
+    def only_broker(self, client: RequestContext) -> int | None:
+        """Returns the one broker that descriptions may name; None if the client can ask each broker."""
+        return None if client.software_name in (_JAVA, _OWN_SOFTWARE) else self.routes(client).representative
 
     def find(self, client: RequestContext, broker: int) -> tuple[int, AdvertisedAddress] | None:
         """Returns the id and address of a broker as the client sees them; None if the broker is not reachable."""

@@ -53,6 +53,10 @@ K = TypeVar("K")
 _NO_ENTRIES: Final[Mapping[UUID, AclEntry]] = {}
 
 
+def is_super_user(super_users: frozenset[str], principal: Principal) -> bool:
+    return principal.kind == NODE or not super_users.isdisjoint((str(principal), *principal.groups))
+
+
 class AclAuthorizer:
     def __init__(
         self,
@@ -116,7 +120,7 @@ class AclAuthorizer:
         return decision
 
     def _is_super_user(self, principal: Principal) -> bool:
-        return principal.kind == NODE or not self._super_users.isdisjoint((str(principal), *principal.groups))
+        return is_super_user(self._super_users, principal)
 
     def scope(self, requester: Requester, operation: Operation, kind: ResourceType) -> Scope | None:
         principal = requester.principal

@@ -17,6 +17,7 @@ from sprawl.metadata.own_settings import topic_settings
 from sprawl.objects.errors import StoreError
 from sprawl.registry.service import RegistryCaller
 from sprawl.reporting.http import HttpPage, HttpRequest
+from sprawl.routing.old_rights import OLD_RIGHTS
 from sprawl.security.access import Operation, Principal, Requester, topic
 
 if TYPE_CHECKING:
@@ -61,6 +62,8 @@ class TablesHttp:
             others = {name: value for name, value in request.headers.items() if name != "authorization"}
             request = replace(request, headers=others)
         caller = RegistryCaller(await self._identify(request), request.client_host, "http")
+        if services.metadata.old_rights.apply_to(caller):
+            raise Problem(503, OLD_RIGHTS, Retry_After="1")
         tables = await services.tables.begun()
         if tables is None:
             raise Problem(503, _NO_TABLES)

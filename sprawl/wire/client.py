@@ -271,6 +271,19 @@ class KafkaClient:
         assert self._protocol is not None, "connect() comes first"
         self._protocol.write(buffers)
 
+    @property
+    def writable(self) -> bool:
+        return self._protocol is not None and self._protocol.writable
+
+    @property
+    def received_bytes(self) -> int:
+        return 0 if self._protocol is None else self._protocol.received_bytes
+
+    async def until_writable(self) -> None:
+        """Also returns when the connection ends."""
+        assert self._protocol is not None, "connect() comes first"
+        await self._protocol.room_to_write()
+
     async def receive_frames(self, receive: Callable[[memoryview], None]) -> None:
         """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
         assert self._protocol is not None, "connect() comes first"
@@ -375,6 +388,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._timer_due = inf
         """No request is due earlier. One timer serves all, because a follower asks for each batch."""
         self.answered = False
+        self.received_bytes = 0
         self.receive: Callable[[memoryview], None] | None = None
 
     @property
@@ -395,6 +409,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         return self._reader.get_buffer(sizehint)
 
     def buffer_updated(self, nbytes: int) -> None:
+        self.received_bytes += nbytes
         try:
             for frame in self._reader.advance(nbytes):
                 if self.receive is None:

@@ -34,6 +34,11 @@ log = logging.getLogger(__name__)
 
 _PROOF = frozenset(int(key).to_bytes(2, "big") for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE))
 _PROOF_SECONDS = 5.0
+_RECEIPT = bytes([0, 0, 0, 4, 0, 0, 0, 0])
+"""An answer to no request. It tells the other end of a relay that its bytes arrive."""
+_RECEIPT_SECONDS = 0.75
+_LARGEST_RELAYED = 2**31 - 1
+"""The other node limits the requests of its clients, and then adds their names."""
 _MOST_BEFORE_LOGIN = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
@@ -63,6 +68,7 @@ class Connection(asyncio.BufferedProtocol):
         "_reader",
         "_receiving",
         "_sends_files",
+        "_sent_at",
         "_starting_tls",
         "_transport",
         "_unread",
@@ -120,6 +126,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._sends_files = False
+        self._sent_at = 0.0
         self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
         self.reading_paused = False
         self._writing_paused = False
@@ -180,7 +187,8 @@ class Connection(asyncio.BufferedProtocol):
             return self._sends_files
         if self.context.certificate_hash:
             return True  # `TlsChannel` reads them piece by piece
-        transport = None if self.is_node else self._with_files(self._transport, self)
+        has_envelopes = self.is_node and self.context.relayed is None
+        transport = None if has_envelopes else self._with_files(self._transport, self)
         if transport is None:
             self.context.takes_files = None
             return False
@@ -235,6 +243,10 @@ class Connection(asyncio.BufferedProtocol):
 
     def buffer_updated(self, nbytes: int) -> None:
         self._last_activity = self._now()
+        if self.context.relayed is not None:
+            self._reader.max_frame = _LARGEST_RELAYED
+            if self._last_activity - self._sent_at > _RECEIPT_SECONDS:
+                self.send([_RECEIPT])
         in_pieces = self._arriving.wanted
         try:
             frames = self._reader.advance(nbytes)
@@ -436,7 +448,7 @@ class Connection(asyncio.BufferedProtocol):
             self._transport.writelines(buffers)
             if self._writing_paused:
                 self._unread.add(buffers)
-        self._last_activity = self._now()
+        self._last_activity = self._sent_at = self._now()
         if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
             self.close()
 
@@ -480,6 +492,14 @@ class Connection(asyncio.BufferedProtocol):
         else:
             log.error("%s: internal error in a request; closing the connection", self, exc_info=problem)
             self.abort()
+
+    def refuse_relayed(self, correlation_id: int, problem: Exception) -> list[Buffer]:
+        """Returns an answer without a body, which fails one request of a relay and leaves the others alone."""
+        if not isinstance(problem, ProtocolError | Hangup):
+            log.error("%s: internal error in a relayed request, which is refused", self, exc_info=problem)
+        elif self._log_limiter.due((self.client_host, "relayed"), self._now()):
+            log.warning("%s has relayed an invalid request, which is refused: %s", self, problem)
+        return [_RECEIPT[:4] + correlation_id.to_bytes(4, "big")]
 
     def _end_after_violation(self, reason: str) -> None:
         """Closes the connection of a client that breaks the protocol.

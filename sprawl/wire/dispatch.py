@@ -93,8 +93,12 @@ class RequestContext:
     """Relays only (`any_node/relay.py`): returns the circumstances of a request by its version and client id."""
     relayed_as: str = ""
     """The client id under which the request travels through a relay; empty until it is needed."""
+    has_window: bool = False
+    """True if a relayed fetch must not get more than it asks for (`any_node/pieces.py`)."""
     tunnel: Mapping[ApiKey, Handler] | None = None
     """Connections only: routes that replace the node's, and lead to another broker (`any_node/tunnels.py`)."""
+    named_broker: int = -1
+    """Connections only: the broker that the client means to reach (KIP-1242); -1 if it has named none."""
     sees_all_brokers: bool = False
     """True for the HTTP API and for connections of tools with tunnels: no broker needs to represent the others."""
 
@@ -360,6 +364,7 @@ class Dispatcher:
 def _note_software(connection: RequestContext, request: ApiVersionsRequest) -> None:
     connection.software_name = request.client_software_name[:128]
     connection.software_version = request.client_software_version[:128]
+    connection.named_broker = request.node_id
     connection.latest = None
 
 

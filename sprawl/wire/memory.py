@@ -17,6 +17,8 @@ from sprawl_protocol.primitives import Buffer
 MEMORY_SECONDS: Final = 10.0
 """Time for which a fetch waits for memory, whatever its `max_wait_ms`. After an empty answer, the client would ask
 again at once. Clients give up after 30 s."""
+INITIAL_WINDOW: Final = 48 * 1024
+"""Bytes that a node may ask of a leader for one consumer without a reservation (`any_node/pieces.py`)."""
 
 
 class ArrivingRequest:
@@ -149,23 +151,28 @@ class AnswerMemory:
     """
 
     def __init__(self, budget: int) -> None:
-        self._budget = budget
+        self.budget = budget
         self.taken = 0
         self._waiting: dict[asyncio.Future[None], int] = {}
         """Sizes for which fetches wait, in the order of their arrival."""
 
     @property
     def short(self) -> bool:
-        return self.taken > self._budget // 2
+        return self.taken > self.budget // 2
 
     @property
     def exhausted(self) -> bool:
-        return self.taken >= self._budget or bool(self._waiting)
+        return self.taken >= self.budget or bool(self._waiting)
 
     @property
     def room(self) -> int:
         """Returns the bytes that one more response may have: half of the rest, so that others get some too."""
-        return max(self._budget - self.taken, 0) // 2
+        return max(self.budget - self.taken, 0) // 2
+
+    @property
+    def spare(self) -> int:
+        """Returns the bytes that one request to another node may reserve. Such bytes never make the memory short."""
+        return 0 if self._waiting else max(self.budget // 2 - self.taken, 0) // 4
 
     def take(self, size: int) -> None:
         self.taken += size
@@ -180,10 +187,12 @@ class AnswerMemory:
         """Takes `size` bytes once they are free, and returns their number; 0 if they are not within `seconds`.
 
         A batch of more than half the budget reserves so much only, because it must have its turn, too."""
-        size = min(size, self._budget // 2)
-        if not self._waiting and self.taken + size <= self._budget:
+        size = min(size, self.budget // 2)
+        if not self._waiting and self.taken + size <= self.budget:
             self.taken += size
             return size
+        if seconds <= 0:
+            return 0
         turn: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._waiting[turn] = size
         try:
@@ -194,12 +203,13 @@ class AnswerMemory:
             raise
         finally:
             self._waiting.pop(turn, None)
+            self._grant()
         return size if turn.done() else 0
 
     def _grant(self) -> None:
         while self._waiting:
             turn, size = next(iter(self._waiting.items()))
-            if self.taken + size > self._budget:
+            if self.taken + size > self.budget:
                 return
             del self._waiting[turn]
             self.taken += size
@@ -219,8 +229,10 @@ class AnswerRecords:
         self._reserved = 0
 
     async def reserve(self, size: int, seconds: float) -> bool:
-        """Waits for memory for the next records, at most for `seconds`. Returns False if there is none."""
-        self._reserved = await self._memory.reserve(size, seconds)
+        """Waits for memory for the next records, at most for `seconds`. Returns False if there is none.
+
+        A fetch that holds records does not wait, because such fetches would wait for each other."""
+        self._reserved = await self._memory.reserve(size, 0 if self.size else seconds)
         return self._reserved > 0
 
     def add(self, size: int) -> None:

@@ -143,7 +143,10 @@ class Pipeline:
             return
         except Exception as problem:  # noqa: BLE001 - all are logged
             self._memory.give_back(len(frame))
-            self._fail(connection, problem)
+            if connection.context.relayed is None:
+                self._fail(connection, problem)
+            else:
+                connection.send(connection.refuse_relayed(int.from_bytes(frame[4:8], "big"), problem))
             return
         pending.size = len(frame)
         self.under_way.append(pending)
@@ -210,8 +213,10 @@ class Pipeline:
         try:
             pending.answer = pending.encode(response)
         except Exception as problem:  # noqa: BLE001 - all are logged
-            self._fail(connection, problem)
-            return
+            if connection.context.relayed is None:
+                self._fail(connection, problem)
+                return
+            pending.answer = connection.refuse_relayed(pending.correlation_id, problem)
         if connection.context.relayed is None:
             is_last = self.under_way[-1].answer is not None or len(self.under_way) <= _FEW_UNDER_WAY
         else:

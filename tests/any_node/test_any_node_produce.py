@@ -57,7 +57,9 @@ class OnePartition:
         self.sent: asyncio.Queue[Sent] = asyncio.Queue()
         self.connection = RequestContext(0, "", "10.0.0.9", ANONYMOUS, "PLAINTEXT", 1)
         hints = SimpleNamespace(add_to_produce=lambda *_: None)
-        self._routing = AnyNodeProduce(lambda *_: None, cast(Any, self), cast(Any, self), cast(Any, hints))
+        self._routing = AnyNodeProduce(
+            lambda *_: None, cast(Any, self), cast(Any, self), cast(Any, self), cast(Any, hints)
+        )
 
     def leader_of(self, *_: Any) -> int:
         return self.leader
@@ -103,7 +105,7 @@ async def test_a_batch_for_a_new_leader_waits_until_the_former_one_has_answered(
     assert to_new.node == new_leader
     to_new.answer()
     assert [await error_of(first), await error_of(second)] == [0, 0]
-    assert not partition.connection.routed_batches
+    assert not partition.connection.routed_batches.lines
 
 
 @pytest.mark.parametrize("leader", [1, NOBODY])

@@ -11,9 +11,11 @@ from typing import Any, cast
 from uuid import UUID
 
 from sprawl.any_node.shares import AnyNodeShares
+from sprawl.routing.isolation import Isolation
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ConnectionLostError
 from sprawl.wire.dispatch import Handler, RequestContext
+from sprawl.wire.memory import AnswerMemory
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     ShareAcknowledgeRequest,
@@ -35,6 +37,7 @@ class Links:
 
     node_id = 0
     clock = FakeClock()
+    isolation = Isolation()
 
     def __init__(self, nodes: Mapping[int, Shared]) -> None:
         self._nodes = nodes
@@ -58,7 +61,7 @@ class Links:
 
 class Member:
     def __init__(self, links: Links, node: Shared) -> None:
-        self._shares = AnyNodeShares(node.handlers, cast(Any, links))
+        self._shares = AnyNodeShares(node.handlers, cast(Any, links), AnswerMemory(1 << 24))
         self.context = RequestContext(2, "client", "", ANONYMOUS, "PLAINTEXT", 1)
         self.epoch = 0
 

@@ -17,6 +17,7 @@ from sprawl.metadata.image import ConfigKind, MetadataImage, StoredSettings
 from sprawl.partitions.partition import Partition
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.reporting.client_journal import ClientJournal
+from sprawl.routing.old_rights import OldRights
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.share.partition_state import PartitionState, SharePartitionKey
 from sprawl.share.record_states import DeadLetterReason, DeadLetters, DeliverySettings
@@ -94,6 +95,7 @@ class Shared:
             10,
             ClientJournal(float),
         )
+        self.old_rights = OldRights(lambda _: False)
         self.handlers = ShareFetchHandlers(
             self.partitions,
             AllowAll(),
@@ -103,6 +105,7 @@ class Shared:
             AnswerMemory(1 << 24),
             ReadScheduler(),
             in_thread,
+            self.old_rights,
         )
 
     def set_group(self, **group: str) -> None:

@@ -32,7 +32,9 @@ def difference(seed: int, scenes: Sequence[Scene] = ()) -> str:
             return f"seed {seed}: {name}: {any_node.facts[name]} through any node, {fact} direct"
     for name, (seconds, slack) in direct.seconds.items():
         if any_node.seconds[name][0] > 2 * seconds + slack:
-            return f"seed {seed}: {name} takes {any_node.seconds[name][0]:.2f} s through any node, {seconds:.2f} s direct"
+            return (
+                f"seed {seed}: {name} takes {any_node.seconds[name][0]:.2f} s through any node, {seconds:.2f} s direct"
+            )
     return ""
 
 
@@ -44,7 +46,7 @@ async def _play(stage: PairedStage, scenes: Sequence[Scene]) -> ClientNotes:
         except TimeoutError:
             raise AssertionError(f"{scene.__name__}: clients stand still") from None
         stage.dismiss_users()
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(2.5)  # sessions outlast their connections
         for member in stage.cluster.members.values():
             assert not member.endings, f"{scene.__name__}: {member.name} has failed: {member.endings}"
             held = services_of(member).listeners.answers.taken if member.up else 0

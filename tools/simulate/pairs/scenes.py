@@ -42,7 +42,9 @@ async def backlog(stage: PairedStage, rng: Random) -> None:
     seconds_of_line = count * len(partitions) * sum(sizes) / rate
     async with stage.bystanders("a backlog"):
         with stage.slow_line(stage.far, rate), stage.timed("a backlog", 0.5):
-            await asyncio.gather(*(user.read(partitions, len(sizes), in_session=rng.random() < 0.5) for user in consumers))
+            await asyncio.gather(
+                *(user.read(partitions, len(sizes), in_session=rng.random() < 0.5) for user in consumers)
+            )
     assert stage.notes.seconds["a backlog"][0] < seconds_of_line / 0.8 + 2, "a backlog leaves its line idle"
     stage.notes.facts["records of a backlog"] = [(dict(user.batches), user.errors) for user in consumers]
 
@@ -160,7 +162,7 @@ async def lost_leader(stage: PairedStage, rng: Random) -> None:
 
 async def revoked_right(stage: PairedStage, rng: Random) -> None:
     """READ is denied while a node is cut off. That node follows one partition, and alone has another one."""
-    partitions = followed, own = await stage.topic([stage.far, stage.entry], [stage.entry])
+    partitions = followed, own = await stage.topic([stage.far, stage.entry]) + await stage.topic([stage.entry])
     producers = {followed: await stage.user(at=stage.far), own: await stage.user()}
     readers = [await stage.user("revoked") for _ in range(2)]
     readers[1].leaders[followed] = stage.entry.name  # as a consumer in the follower's rack
@@ -172,7 +174,8 @@ async def revoked_right(stage: PairedStage, rng: Random) -> None:
             stage.world.links.block(stage.entry.name, stage.far.name)
             del producers[followed]
         await asyncio.sleep(rng.uniform(0, 3))
-        await stage.deny("revoked", Operation.READ, own[0])
+        for topic, _ in partitions:
+            await stage.deny("revoked", Operation.READ, topic)
         await asyncio.sleep(_OLD_RIGHTS_SECONDS)
         async with meanwhile(*(producer.write(at, 20) for at, producer in producers.items() for _ in range(2))):
             await asyncio.sleep(1.5)
