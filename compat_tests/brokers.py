@@ -1,5 +1,5 @@
 """The broker under test: Sprawl by default, Apache Kafka if `SPRAWL_COMPAT_TARGET=kafka`. With `diskless`, it is Sprawl
-with diskless topics, and a directory as their store.
+with diskless topics, and a directory as their store. With `balanced`, it is three nodes behind HAProxy.
 
 Both are started over a temporary directory on free ports, with the settings of `SETTINGS` and whatever a test adds.
 """
@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from compat_tests.balanced import BalancedServer
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, KafkaUnavailableError, obtain
 from tools.bench.sprawl_server import SprawlServer
 
@@ -45,6 +46,8 @@ def is_kafka() -> bool:
 def server(directory: Path, settings: dict[str, str] | None = None) -> Server:
     """A broker of the kind under test, not started yet."""
     wanted = {**SETTINGS, **(DISKLESS if TARGET == "diskless" else {}), **(settings or {})}
+    if TARGET == "balanced":
+        return BalancedServer(directory, wanted)
     if not is_kafka():
         return SprawlServer(directory, settings=wanted)
     return KafkaServer(apache_kafka(), directory, settings=wanted)

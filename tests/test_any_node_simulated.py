@@ -336,3 +336,24 @@ def test_a_quota_throttles_its_client_alone_and_loses_no_record() -> None:
         assert throttled_ms
 
     tell(story)
+
+
+@pytest.mark.usefixtures("any_nodes")
+@pytest.mark.parametrize("max_wait_ms", [0, 500])
+def test_a_batch_beyond_all_limits_arrives_whole_with_the_first_fetch(max_wait_ms: int) -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        await through.produce(0, size=900_000)
+        consumer = SessionConsumer(await through.connect())
+        assert offsets_in(await consumer.fetch({0: 0}, most=1, max_bytes=1, max_wait_ms=max_wait_ms)) == {0: [0]}
+
+    tell(story)
+
+
+def test_min_bytes_may_exceed_the_initial_window() -> None:
+    async def story(through: ThroughOneAddress) -> None:
+        for _ in range(10):
+            await through.produce(0, size=30_000)
+        fetching = SessionConsumer(await through.connect()).fetch({0: 0}, min_bytes=250_000)
+        assert offsets_in(await asyncio.wait_for(fetching, 0.05)) == {0: list(range(10))}
+
+    tell(story)

@@ -7,11 +7,13 @@ from functools import partial
 
 from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.coordinators.topic import CoordinatorNode
+from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.produce import ProduceHandlers
 from sprawl.handlers.topics import TopicHandlers
 from sprawl.partitions import append
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica import Replica
+from sprawl.routing.old_rights import OldRights
 from sprawl.storage.cleaner import Cleaner
 from sprawl.storage.log_retention import RetentionLimits
 from sprawl.tiers.archiver import ArchiverDependencies
@@ -39,3 +41,6 @@ archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing)
 retention_limits = partial(
     RetentionLimits, high_watermark_of=lambda log: log.durable_offset, tiered_until=lambda log: 0, unwritten=_nothing
 )
+
+
+fetch_handlers = partial(FetchHandlers, old_rights=OldRights(lambda _: False))

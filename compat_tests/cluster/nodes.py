@@ -37,15 +37,13 @@ class Node(SprawlServer):
 
     def __init__(self, directory: Path, number: int, settings: dict[str, str]) -> None:
         self.number = number
-        self.program = SPRAWL
-        """Differs while the node runs an earlier version."""
         self._kafka, self._http = ReservedPort(HOST), ReservedPort(HOST)
         super().__init__(directory, port=self._kafka.number, settings={"node.id": str(number), **settings})
         self.http_port = self._http.number
         self.seeds = ""
 
     def command(self) -> list[str]:
-        return [str(self.program), *super().command()[1:], "--seeds", self.seeds]
+        return [*super().command(), "--seeds", self.seeds]
 
     def format(self, cluster_id: str, secret: Path) -> None:
         self.sprawl("format", "-d", self.data_directory, "--node-id", self.number, "--cluster-id", cluster_id,

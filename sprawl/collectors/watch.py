@@ -13,6 +13,7 @@ from asyncio.tasks import sleep
 from collections import Counter as Counts
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.collectors.cluster import ClusterMetrics
@@ -34,7 +35,7 @@ from sprawl.reporting.disk_filling import DiskFilling
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.node_load import LoopUse
 from sprawl.runtime import Runtime
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.runtime.turns import finish_in_turns
 from sprawl.wire.dispatch import Handler
 from sprawl_protocol.api import ApiKey
@@ -194,8 +195,8 @@ class Watch:
         """Raises an alert if the start does not end. Call it before the start. `step` returns what that waits for."""
         self._webhook = webhook
         if webhook is not None:
-            self._tasks.append(asyncio.create_task(webhook.run(), name="alert webhook"))
-        self._starting = asyncio.create_task(self._look_at_start(step), name="watch of the start")
+            self._tasks.append(restarting(webhook.run, "alert webhook"))
+        self._starting = restarting(partial(self._look_at_start, step), "watch of the start")
 
     async def _look_at_start(self, step: Callable[[], str]) -> None:
         while True:
@@ -211,14 +212,13 @@ class Watch:
             self.start_step = ""
             self._report(self._evaluate(self._rules.of_start))
         if self._installed:
-            self._tasks.append(asyncio.create_task(self._run(), name="watch"))
-            self._tasks.append(asyncio.create_task(self.traffic_drops.run(), name="traffic of topics"))
-            self._tasks.append(asyncio.create_task(self.services.monitoring.traffic_sums.run(), name="past traffic"))
+            self._tasks.append(restarting(self._run, "watch"))
+            self._tasks.append(restarting(self.traffic_drops.run, "traffic of topics"))
+            self._tasks.append(restarting(self.services.monitoring.traffic_sums.run, "past traffic"))
             if otel is not None:
-                self._tasks.append(asyncio.create_task(otel.run(), name="metrics by OpenTelemetry"))
+                self._tasks.append(restarting(otel.run, "metrics by OpenTelemetry"))
             if self.client_metrics_export is not None:
-                exporting = self.client_metrics_export.run()
-                self._tasks.append(asyncio.create_task(exporting, name="clients' metrics by OpenTelemetry"))
+                self._tasks.append(restarting(self.client_metrics_export.run, "clients' metrics by OpenTelemetry"))
 
     async def stop(self) -> None:
         await cancel_all([*self._tasks, self._starting])

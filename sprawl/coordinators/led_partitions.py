@@ -12,13 +12,14 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import lru_cache, partial
 from typing import Final, Generic
 
 from sprawl.coordinators.journal import CoordinatorJournal, client_error
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.partitions.leader_proof import LeaderProof
+from sprawl.runtime.tasks import restarting
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)
@@ -61,9 +62,7 @@ class LedPartitions(Generic[ShardT]):
     def start(self) -> None:
         """Starts the periodic work."""
         for sweep in self._sweeps:
-            task = asyncio.create_task(self._repeat(sweep), name=f"{self._settings.topic}: {sweep.name}")
-            task.add_done_callback(report_failure)
-            self._sweepers.append(task)
+            self._sweepers.append(restarting(partial(self._repeat, sweep), f"{self._settings.topic}: {sweep.name}"))
 
     async def stop(self) -> None:
         """Ends all tasks. Waiting requests get NOT_COORDINATOR."""
@@ -102,9 +101,7 @@ class LedPartitions(Generic[ShardT]):
     def _load(self, partition: int, epoch: int) -> None:
         former = self._tasks.get(partition)
         led = self._led[partition] = LedPartition(self._settings, self._log, self._make_shard, partition, epoch)
-        task = asyncio.create_task(self._serve(led, former), name=f"coordinator of {led.name}")
-        task.add_done_callback(report_failure)
-        self._tasks[partition] = task
+        self._tasks[partition] = asyncio.create_task(self._serve(led, former), name=f"coordinator of {led.name}")
 
     def resign(self, partition: int) -> None:
         """Stops serving a partition that another node leads or that was deleted."""
@@ -188,12 +185,6 @@ class LedPartitions(Generic[ShardT]):
                     await sweep.act(shard)
                 except ApiError as refusal:
                     log.warning("%s: %s failed, retrying later: %s", led.name, sweep.name, refusal.message)
-
-
-def report_failure(task: asyncio.Task[None]) -> None:
-    """Logs a failed task, because a bug may end the service of a partition or of the whole coordinator."""
-    if not task.cancelled() and task.exception() is not None:
-        log.critical("%s: task failed and stays down; restart the broker", task.get_name(), exc_info=task.exception())
 
 
 _REMEMBERED: Final = 4096

@@ -13,13 +13,13 @@ from enum import IntEnum
 from typing import Final, Generic
 from uuid import UUID
 
-from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep, report_failure
+from sprawl.coordinators.led_partitions import CoordinatorTopicSettings, LedPartitions, Sweep
 from sprawl.coordinators.shard import MakeShard, ShardT
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.metadata.deleted_topics import ended_notes
 from sprawl.metadata.image import MetadataImage
 from sprawl.routing.isolation import Isolation
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 
@@ -80,8 +80,7 @@ class CoordinatorTopic(Generic[ShardT]):
         self.led.start()
         self._node.isolation.on_doubt(self._doubt_began)
         self._follow(self._node.image())
-        self._worker = asyncio.create_task(self._work(), name=f"{self._settings.topic}: following the metadata")
-        self._worker.add_done_callback(report_failure)
+        self._worker = restarting(self._work, f"{self._settings.topic}: following the metadata")
 
     async def stop(self) -> None:
         """Stops all tasks. Waiting requests get NOT_COORDINATOR."""
@@ -145,7 +144,6 @@ class CoordinatorTopic(Generic[ShardT]):
 
     async def _work(self) -> None:
         while True:
-            await self._changed.wait()
             self._changed.clear()
             image = self._node.image()
             await self._node.settled(image.offset)
@@ -153,6 +151,7 @@ class CoordinatorTopic(Generic[ShardT]):
             if self._forget is not None and self._deleted:
                 deleted, self._deleted = self._deleted, {}
                 await self._forget(deleted)
+            await self._changed.wait()
 
     def _follow(self, image: MetadataImage) -> None:
         topic = image.topics.get(self._settings.topic)

@@ -157,7 +157,7 @@ class Gossip:
                 group.create_task(self._tick(exchanges), name="gossip timers")
                 group.create_task(self._seek(exchanges), name="gossip seeds")
         except Exception:
-            log.exception("gossip: task failed; this node has no membership information until it restarts")
+            log.exception("gossip: task failed; this node has no membership information until gossip begins again")
             raise
         finally:
             self._close()

@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from asyncio.tasks import sleep
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Final
 
 from sprawl.contract.link_calls import (
     FollowedPartition,
@@ -49,7 +48,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.partition import Partition
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock, Runtime
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.runtime.turns import in_turns
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -58,7 +57,6 @@ log = logging.getLogger(__name__)
 
 _CHANGE_SECONDS: Final = 2.0
 """Limit for the questions that precede the first member of a group."""
-_AFTER_BUG_SECONDS: Final = 5.0
 _UNREADY_SECONDS: Final = 0.5
 """Time until partitions are looked at again that were still opening."""
 
@@ -90,10 +88,10 @@ class _RunningLink:
         self.watcher: LinkWatcher | None = None
         self.acls: AclFollower | None = None
         self._following = (
-            _started(self.follower.run, f"link {name}"),
-            _started(self.forwarder.run, f"writes of link {name}"),
-            _started(self.groups.run, f"groups of link {name}"),
-            _started(self.back_writer.run, f"way back of link {name}"),
+            restarting(self.follower.run, f"link {name}"),
+            restarting(self.forwarder.run, f"writes of link {name}"),
+            restarting(self.groups.run, f"groups of link {name}"),
+            restarting(self.back_writer.run, f"way back of link {name}"),
         )
         self._watching: list[asyncio.Task[None]] = []
 
@@ -105,11 +103,11 @@ class _RunningLink:
             await until_room(self._name, self.source, image, look, partial(setattr, watcher, "problem"))
             await watcher.run()
 
-        self._watching = [_started(run, f"topics of link {self._name}")]
+        self._watching = [restarting(run, f"topics of link {self._name}")]
         if self.source.settings.acls_include:
             self.source.forget_answers()
             self.acls = AclFollower(self._name, self.source, controller, image)
-            self._watching.append(_started(self.acls.run, f"ACLs of link {self._name}"))
+            self._watching.append(restarting(self.acls.run, f"ACLs of link {self._name}"))
 
     def written_back(self) -> list[WrittenPartition]:
         """Returns the promoted partitions whose way back is open. The others have an alert of their own."""
@@ -430,17 +428,3 @@ class LinkService:
             for written in link.back_writer.partitions.values()
         ]
         return LinkProgress(partitions, written_back, link.groups.sides(), link.groups.problem)
-
-
-def _started(work: Callable[[], Coroutine[Any, Any, None]], name: str) -> asyncio.Task[None]:
-    """Runs a loop until it is cancelled. A bug must not end a link while everything else works."""
-
-    async def run() -> None:
-        while True:
-            try:
-                await work()
-            except Exception:
-                log.exception("%s broke, and begins again; this is a bug", name)
-            await sleep(_AFTER_BUG_SECONDS)
-
-    return asyncio.create_task(run(), name=name)

@@ -120,7 +120,14 @@ class Membership:
     async def run(self) -> None:
         """Gossips until the node stops. Never returns, because no failure of gossip may stop the node."""
         await self._wanted.wait()
+        while await self._gossip_until_failure():
+            await sleep(_BIND_AGAIN)
+        await asyncio.Event().wait()
+
+    async def _gossip_until_failure(self) -> bool:
+        """Returns False if gossip was stopped."""
         gossip = await self._begun()
+        has_failed = False
         try:
             async with asyncio.TaskGroup() as group:
                 group.create_task(self._tell_load(gossip), name="load")
@@ -130,13 +137,14 @@ class Membership:
         except* _Over:
             pass
         except* Exception:
-            log.exception("gossip failed; this node continues without it")
+            log.exception("gossip failed, and begins again in %g s; this is a bug", _BIND_AGAIN)
+            has_failed = True
         self._gossip = None
         await gossip.stop(leave=False)
         task = asyncio.current_task()
         if task is not None and task.cancelling():
             raise asyncio.CancelledError  # cancelled while the group ended, which then raised its own error
-        await asyncio.Event().wait()
+        return has_failed
 
     async def stop(self) -> None:
         """Tells the other members that this node leaves."""

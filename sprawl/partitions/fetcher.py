@@ -14,6 +14,7 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from sprawl.metadata.image import TopicIdPartition
@@ -24,7 +25,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import NO_LEADER, Replica
 from sprawl.partitions.throttle import ReplicationThrottle
 from sprawl.runtime import Clock
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.storage.log import Log
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections
@@ -469,17 +470,25 @@ class ReplicaFetchers:
         running = self._running.get(leader)
         if running is None:
             fetcher = self._new_fetcher(leader)
-            task = asyncio.create_task(fetcher.run(), name=f"follow node {leader}")
-            task.add_done_callback(_report)
+            task = restarting(partial(self._follow, leader), f"follow node {leader}")
             running = self._running[leader] = (fetcher, task)
         return running[0]
+
+    async def _follow(self, leader: int) -> None:
+        """Replaces a fetcher that breaks, because it may have lost track of what is durable."""
+        fetcher, task = self._running[leader]
+        try:
+            await fetcher.run()
+        except Exception:
+            successor = self._new_fetcher(leader)
+            self._running[leader] = (successor, task)
+            for partition, followed in self._leader_of.items():
+                if followed == leader:
+                    fetcher.remove(partition)
+                    successor.add(partition)
+            raise
 
     async def stop(self) -> None:
         tasks = [task for _, task in self._running.values()]
         self._running.clear()
         await cancel_all(tasks)
-
-
-def _report(task: asyncio.Task[None]) -> None:
-    if not task.cancelled() and task.exception() is not None:
-        log.critical("following a leader broke; this is a bug", exc_info=task.exception())

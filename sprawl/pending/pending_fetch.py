@@ -188,12 +188,11 @@ class PendingFetch(Later):
                     self.begin_look()
                     due = session.take_due()
                 work = self._look(due)
-            response = self._respond()
+            if slow.is_behind:
+                await self.node.read_scheduler.reader_may()  # to send old records takes as long as to read them
+            return self._respond() if session.sent_until is self.sent_until else FetchResponse(session_id=session.id)
         finally:
             self._abandon()
-        if slow.is_behind:
-            await self.node.read_scheduler.reader_may()  # to send old records takes as long as to read them
-        return response
 
     def _look(self, due: list[Wanted]) -> Work | None:
         """Looks at partitions until none is left, one must be read slowly, or other requests must have their turn."""

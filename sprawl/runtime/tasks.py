@@ -3,12 +3,35 @@
 from __future__ import annotations
 
 import asyncio
+from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
-from typing import Any, TypeVar
+from typing import Any, Final, TypeVar
 
 from sprawl.runtime.turns import in_turns
 
 T = TypeVar("T")
+_AFTER_BUG_SECONDS: Final = 5.0
+
+
+def restarting(work: Callable[[], Awaitable[object]], name: str) -> asyncio.Task[None]:
+    """Runs long-lived work until it returns or is cancelled. After an exception, reports it and begins again.
+
+    Work whose failure must end the node belongs into `NodeFeature.tasks`."""
+
+    async def run() -> None:
+        while True:
+            try:
+                await work()
+                return
+            except Exception as problem:  # noqa: BLE001 - the event loop logs it
+                message = f"{name} broke, and begins again in {_AFTER_BUG_SECONDS:g} s; this is a bug"
+                asyncio.get_running_loop().call_exception_handler({"message": message, "exception": problem})
+            if task.cancelling():
+                raise asyncio.CancelledError  # the work has failed while it was ending
+            await sleep(_AFTER_BUG_SECONDS)
+
+    task = asyncio.create_task(run(), name=name)
+    return task
 
 
 async def cancel_all(tasks: Iterable[asyncio.Future[Any] | None]) -> None:

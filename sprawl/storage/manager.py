@@ -28,7 +28,7 @@ from sprawl.contract.deleted_topics import KeptLog
 from sprawl.runtime import FileSystem, KeyValueStore, Runtime
 from sprawl.runtime.interface import is_full, is_out_of_files
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all, side_by_side
+from sprawl.runtime.tasks import cancel_all, restarting, side_by_side
 from sprawl.runtime.turns import TURN
 from sprawl.storage.damage_notes import lost_records, was_damage_found
 from sprawl.storage.directories import (
@@ -179,7 +179,7 @@ class LogManager:
         if not await self._hold_reserve() and self._reserve.given_up:
             self._refuse_records()
         self._store = IndexStore(self._open_index, self._runtime.in_disk_thread)
-        self._background = asyncio.create_task(self._tick_for_ever(), name="storage ticks")
+        self._background = restarting(self._tick_for_ever, "storage ticks")
 
     def _find_kept(self) -> None:
         """Keeps the newest log of each partition. An older one is left from a failed removal. Raises `OSError`."""

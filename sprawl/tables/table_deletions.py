@@ -11,6 +11,7 @@ import json
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -19,7 +20,7 @@ from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.recoveries import last_recovery_id
 from sprawl.objects.errors import StoreError
 from sprawl.runtime import Runtime
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 
 log = logging.getLogger("sprawl.lake.table_deletions")  # the released name
 
@@ -68,7 +69,7 @@ class TableDeletions:
         for number, topic in gone.items():
             if number not in self._running:
                 pause = 0.0 if number in written_here else self._runtime.rng.uniform(0.1, 1.0) * _LATER
-                task = asyncio.create_task(self._run(number, topic, pause), name=f"deletion of the table of {topic}")
+                task = restarting(partial(self._run, number, topic, pause), f"deletion of the table of {topic}")
                 self._running[number] = task
         await self._store({**tables, **gone}, image.offset)
 

@@ -18,7 +18,7 @@ from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
 from sprawl.runtime.interface import AcceptedSocket, ProtocolFactory
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.wire.admission import Admission, ConnectionLimits
 from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
@@ -107,7 +107,7 @@ class KafkaListener:
             tls=None if self.tls is None else self.tls.context,
             preamble=None if self.tls is None and self._proxies is None else self._read_proxy_header,
         )
-        self._sweeper = asyncio.create_task(self._sweep(), name=f"sweep {self.name}")
+        self._sweeper = restarting(self._sweep, f"sweep {self.name}")
 
     def serve(self) -> None:
         self._serving = True

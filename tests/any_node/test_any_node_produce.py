@@ -15,7 +15,7 @@ from sprawl.handlers.forwarder import NOBODY
 from sprawl.routing.isolation import Isolation
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ConnectionLostError, NotConnectedError
-from sprawl.wire.dispatch import Later, RequestContext, answer_of
+from sprawl.wire.dispatch import Hangup, Later, RequestContext, answer_of
 from sprawl_protocol.batches import stamp_log_append_time
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
@@ -27,6 +27,7 @@ from sprawl_protocol.messages import (
     TopicProduceResponse,
 )
 from sprawl_protocol.records import Record, build_batch, read_header
+from tools.simulated_runtime import Simulation
 
 HERE = 0
 
@@ -175,3 +176,43 @@ async def test_the_pause_that_a_leader_demands_is_for_the_client_alone() -> None
     partition.produce(batch_of(b"first"))
     partition.sent.get_nowait().answer(ErrorCode.MESSAGE_TOO_LARGE, throttle_ms=500)
     assert partition.connection.mute_seconds == 0.5
+
+
+async def test_a_partition_without_a_leader_holds_up_its_connection_only_once() -> None:
+    partition = OnePartition(NOBODY)
+    assert await error_of(partition.produce(idempotent(b"first"))) == ErrorCode.LEADER_NOT_AVAILABLE
+    assert partition.produce(idempotent(b"first")).settled
+    partition.leader = 1
+    partition.produce(idempotent(b"first"))
+    partition.sent.get_nowait().answer()
+    assert not partition.connection.routed_batches.lines
+
+
+def test_a_plain_batch_in_flight_does_not_overtake_a_refused_one() -> None:
+    async def story() -> None:
+        partition, first = OnePartition(NOBODY), batch_of(b"first")
+        assert await error_of(partition.produce(first)) == ErrorCode.LEADER_NOT_AVAILABLE
+        partition.leader = 1
+        assert await error_of(partition.produce(batch_of(b"second"))) == ErrorCode.LEADER_NOT_AVAILABLE
+        await asyncio.sleep(0.1)
+        partition.produce(first)
+        assert partition.sent.get_nowait().batch is first
+
+    with Simulation(1) as world:
+        world.run(story())
+
+
+async def test_a_refusal_does_not_deny_an_attempt_with_unknown_outcome() -> None:
+    partition = OnePartition(leader=1)
+    outcome = partition.produce(idempotent(b"first"), timeout_ms=1)
+    partition.leader = NOBODY
+    partition.sent.get_nowait().answered(ConnectionLostError("node 1 is gone"))
+    assert await error_of(outcome) == ErrorCode.REQUEST_TIMED_OUT
+
+
+async def test_a_refused_batch_without_acks_ends_its_connection() -> None:
+    partition = OnePartition(leader=1)
+    outcome = partition.produce(batch_of(b"first"), acks=0)
+    partition.sent.get_nowait().answer(ErrorCode.TOPIC_AUTHORIZATION_FAILED)
+    with pytest.raises(Hangup, match="TOPIC_AUTHORIZATION_FAILED"):
+        await answer_of(outcome)

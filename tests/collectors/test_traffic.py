@@ -13,7 +13,6 @@ from uuid import UUID
 import pytest
 
 from sprawl.collectors.traffic import SAMPLED, Traffic
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.reporting.metrics import OTHER, Registry
@@ -36,6 +35,7 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.records import Record, build_batch
 from tests.handlers.test_fetch_waits import Router
 from tests.partitions.test_partition import TestClock, partition, send
+from tests.unguarded import fetch_handlers
 
 TOPIC_ID = UUID(int=7)
 
@@ -141,7 +141,7 @@ async def test_follower_fetches_are_counted_as_replication_bytes(tmp_path: Path)
         await send(led).wait()
         size, sessions = led.log.size_bytes, FetchSessions(10, 60.0, random.Random(1))
         router: Any = Router([led, led])
-        handlers = FetchHandlers(router, sessions, AllowAll(), TestClock(), 1 << 20, traffic=world.traffic.by_topic)
+        handlers = fetch_handlers(router, sessions, AllowAll(), TestClock(), 1 << 20, traffic=world.traffic.by_topic)
         places = [FetchPartition(partition=at, fetch_offset=9 * at, partition_max_bytes=1000) for at in (0, 1)]
         request = FetchRequest(topics=[FetchTopic(topic="orders", partitions=places)])
         await answer_of(handlers.fetch(context(), request))

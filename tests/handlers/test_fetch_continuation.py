@@ -7,7 +7,6 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import AllowAll, Principal
@@ -16,6 +15,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from sprawl_protocol.records import headers
 from tests.partitions.test_partition import partition, send
+from tests.unguarded import fetch_handlers
 
 
 class Router:
@@ -35,7 +35,7 @@ class Reader:
 
     def __init__(self, partitions, *, in_session):
         sessions = FetchSessions(10, 60.0, random.Random(1))
-        self.handlers = FetchHandlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
+        self.handlers = fetch_handlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
         self.connection = RequestContext(0, "", "", Principal("User", "one"), "PLAINTEXT", 0)
         self._session_id = 0
         self._epoch = 0 if in_session else -1

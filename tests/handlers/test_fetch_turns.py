@@ -7,7 +7,6 @@ import random
 
 import pytest
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.turns import TURN
@@ -17,12 +16,13 @@ from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
 from sprawl_protocol.records import Record, build_batch, read_header
 from tests.handlers.test_fetch_waits import Router
 from tests.partitions.test_partition import partition, send
+from tests.unguarded import fetch_handlers
 
 
 def fetch(partitions, max_wait_ms=0):
     """Fetches without a session, as librdkafka does. One partition may stand for many."""
     sessions = FetchSessions(10, 60.0, random.Random(1))
-    handlers = FetchHandlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 100 << 20)
+    handlers = fetch_handlers(Router(partitions), sessions, AllowAll(), RealRuntime().clock, 100 << 20)
     wanted = [FetchPartition(partition=index, partition_max_bytes=1 << 20) for index in range(len(partitions))]
     request = FetchRequest(
         max_wait_ms=max_wait_ms,

@@ -6,7 +6,6 @@ import random
 from typing import Any
 from uuid import UUID
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import AllowAll, Principal
@@ -15,6 +14,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.handlers.test_fetch_waits import Router
 from tests.partitions.test_partition import partition, woken
+from tests.unguarded import fetch_handlers
 
 
 class Refusing:
@@ -38,7 +38,7 @@ async def verdict(failure: ErrorCode, version: int = 11) -> int:
 
 async def verdict_by(router: Any, version: int = 11) -> int:
     sessions = FetchSessions(10, 60.0, random.Random(1))
-    handlers = FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20)
+    handlers = fetch_handlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20)
     wanted = FetchPartition(partition=0, fetch_offset=100, partition_max_bytes=1000)
     request = FetchRequest(max_bytes=1000, session_epoch=-1, topics=[FetchTopic(topic="orders", partitions=[wanted])])
     context = RequestContext(version, "test", "", Principal("User", "one"), "PLAINTEXT", 0)

@@ -10,7 +10,6 @@ from uuid import UUID
 
 import pytest
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
@@ -20,6 +19,7 @@ from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl.wire.memory import AnswerMemory
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.partitions.test_partition import partition, send
+from tests.unguarded import fetch_handlers
 
 LONG_MS = 60_000
 """Longer than a test may take: a fetch that waits for it fails the test."""
@@ -48,7 +48,7 @@ class Consumer:
     def __init__(self, *partitions: Partition, memory: AnswerMemory | None = None, max_bytes: int = 1 << 20) -> None:
         sessions = FetchSessions(10, 60.0, random.Random(1))
         self._partitions = partitions
-        self._handlers = FetchHandlers(
+        self._handlers = fetch_handlers(
             cast(Any, Router(list(partitions))), sessions, AllowAll(), RealRuntime().clock, max_bytes, memory=memory
         )
 

@@ -29,6 +29,7 @@ from sprawl_protocol.messages import (
     ReplicaState,
 )
 from tests.partitions.test_partition import TestClock, image, partition, send
+from tests.unguarded import fetch_handlers
 
 FOLLOWER = 2
 TOPICS = [UUID(int=number) for number in (1, 2, 3)]
@@ -132,7 +133,7 @@ async def test_only_partitions_with_news_are_looked_at(tmp_path: Path, looks: Lo
     ):
         router = Router([a, b, c])
         sessions = FetchSessions(10, 60.0, random.Random(1))
-        handlers = FetchHandlers(cast(Any, router), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
+        handlers = fetch_handlers(cast(Any, router), sessions, AllowAll(), RealRuntime().clock, 1 << 20)
         follower = Follower(handlers)
         assert await follower.fetch(dict.fromkeys(TOPICS, 0)) == dict.fromkeys(TOPICS, 0)
         assert await follower.fetch({}) == {}
@@ -160,7 +161,7 @@ async def test_a_follower_that_has_everything_waits_without_a_task(tmp_path: Pat
     async with partition(tmp_path, (1, 2), (1, 2)) as found:
         sessions = FetchSessions(10, 60.0, random.Random(1))
         router = cast(Any, Router([found] * len(TOPICS)))
-        follower = Follower(FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20))
+        follower = Follower(fetch_handlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20))
         await follower.fetch({TOPICS[0]: 0})
         for _ in range(2):
             poll = follower.begin({}, max_wait_ms=1)
@@ -186,7 +187,7 @@ async def test_an_epoch_that_the_leader_does_not_know_is_an_error_each_time(tmp_
         send(found)
         sessions = FetchSessions(10, 60.0, random.Random(1))
         router = cast(Any, Router([found] * len(TOPICS)))
-        follower = Follower(FetchHandlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20))
+        follower = Follower(fetch_handlers(router, sessions, AllowAll(), RealRuntime().clock, 1 << 20))
         follower.last_epoch = 1 << 23
         for offsets in ({TOPICS[0]: 1}, {}):
             await follower.fetch(offsets, max_wait_ms=60_000)
@@ -276,7 +277,7 @@ async def up_to_date(led: Partition, now: Callable[[], float] = lambda: 0.0) -> 
     await led.replica.until_durable()
     router = Router([led] * len(TOPICS))
     sessions = FetchSessions(10, 60.0, random.Random(1))
-    follower = Follower(FetchHandlers(cast(Any, router), sessions, AllowAll(), cast(Any, TestClock(now)), 1 << 20))
+    follower = Follower(fetch_handlers(cast(Any, router), sessions, AllowAll(), cast(Any, TestClock(now)), 1 << 20))
     await follower.fetch({TOPICS[0]: 1})
     await follower.fetch({})
     await commit.wait()

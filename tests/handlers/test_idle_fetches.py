@@ -11,7 +11,6 @@ from typing import Any, cast
 
 import pytest
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
@@ -21,6 +20,7 @@ from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse
 from tests.handlers.test_fetch_waits import LONG_MS, Router
 from tests.handlers.wired import Denying
 from tests.partitions.test_partition import image, partition, send
+from tests.unguarded import fetch_handlers
 
 VERSION = 12
 
@@ -35,7 +35,7 @@ class Consumer:
         """Partitions that were due, or named, at the arrival of requests."""
         self._thorough = thorough
         self._sessions = FetchSessions(10, 60.0, random.Random(1))
-        self._handlers = FetchHandlers(
+        self._handlers = fetch_handlers(
             cast(Any, Router(partitions)), self._sessions, self.access, RealRuntime().clock, 1 << 20
         )
         self._offsets = dict.fromkeys(range(len(partitions)), 0)

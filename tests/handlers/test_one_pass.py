@@ -3,7 +3,6 @@
 import asyncio
 import random
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.runtime.real import RealRuntime
 from sprawl.runtime.turns import TURN
@@ -22,6 +21,7 @@ from sprawl_protocol.records import Record, build_batch
 from tests import unguarded
 from tests.handlers.test_fetch_waits import Router
 from tests.partitions.test_partition import partition, send
+from tests.unguarded import fetch_handlers
 
 
 class Rights:
@@ -70,7 +70,7 @@ async def test_produce_request_with_many_batches_lets_others_run(tmp_path):
 class Session:
     def __init__(self, led, rights):
         sessions = FetchSessions(10, 60.0, random.Random(1))
-        self._handlers = FetchHandlers(Router([led]), sessions, rights, RealRuntime().clock, 1 << 20)
+        self._handlers = fetch_handlers(Router([led]), sessions, rights, RealRuntime().clock, 1 << 20)
         self._id = self._epoch = 0
 
     async def fetch(self, user, offset, max_wait_ms=0):

@@ -7,7 +7,6 @@ import random
 from pathlib import Path
 from typing import Any, cast
 
-from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.producers import ProducerHandlers
 from sprawl.partitions.fetch_sessions import FetchSessions
@@ -34,13 +33,14 @@ from tests.handlers.test_fetch_waits import Router
 from tests.handlers.wired import ask
 from tests.partitions.test_partition import partition, send
 from tests.partitions.test_transactions import begin, end
+from tests.unguarded import fetch_handlers
 
 UNCOMMITTED, COMMITTED = 0, 1
 LONG_MS = 60_000
 
 
 async def fetch(led: Partition, isolation: int, offset: int = 0, *, wait_ms: int = 0) -> PartitionData:
-    handlers = FetchHandlers(
+    handlers = fetch_handlers(
         cast(Any, Router([led])), FetchSessions(10, 60.0, random.Random(1)), AllowAll(), RealRuntime().clock, 1 << 20
     )
     wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)

@@ -20,18 +20,20 @@ class SprawlServer(Server):
         super().__init__(directory, port or free_ports(nodes))
         self.http_port = free_ports(nodes)
         self.settings = dict(settings or {})
+        self.program = Path(sys.executable).with_name("sprawl")
+        """Differs while the node runs an earlier version."""
+        self.options: list[str] = []
         self._nodes = nodes
 
     def command(self) -> list[str]:
-        program = Path(sys.executable).with_name("sprawl")
-        command = [str(program), "start", "--data-dir", str(self.data_directory)]
+        command = [str(self.program), "start", "--data-dir", str(self.data_directory)]
         command += ["--listeners", f"PLAINTEXT://{self.bootstrap}", "--http", f"127.0.0.1:{self.http_port}"]
         if self._nodes > 1:
             command += ["--nodes", str(self._nodes)]
         # Deleted topics of earlier runs would fill the disk, and be synced during the next run.
         for name, value in {"sprawl.deleted.topic.retention.ms": "0", **self.settings}.items():
             command += ["--set", f"{name}={value}"]
-        return command
+        return command + self.options
 
     def ready(self) -> bool:
         return is_ready(self.http_port)

@@ -1,0 +1,78 @@
+"""Bugs of the relay, each with the scene that reveals it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from tools.simulate.pairs import scenes
+from tools.simulate.pairs.judge import difference
+from tools.simulate.planting import Mutant, planted
+
+_RELAY: Final = "sprawl.any_node.relay:_Relay"
+_PRODUCE: Final = "sprawl.any_node.produce:AnyNodeProduce"
+_RECEIVING: Final = "sprawl.wire.connection:Connection.buffer_updated"
+_RIGHTS: Final = "sprawl.node.rights_feature:RightsFeature"
+_BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
+    scenes.odd_requests: [
+        Mutant("odd-name-ends-writer", f"{_RELAY}._frames_of", "return _dropped(relayed, _invalid_request())", "raise"),
+        Mutant(
+            "odd-name-ends-relay",
+            "sprawl.wire.pipeline:Pipeline._start_next",
+            "connection.context.relayed is None",
+            "True",
+        ),
+        Mutant("largest-request-ends-relay", _RECEIVING, "self._reader.max_frame = _LARGEST_RELAYED", "pass"),
+    ],
+    scenes.backlog: [
+        Mutant("slow-transfer-times-out", f"{_RELAY}._watch", "client.received_bytes == received_before", "True"),
+        Mutant(
+            "pieces-delay-news", "sprawl.any_node.leader_sessions:LeaderSession._load_piece", "pieces.ask", "news.ask"
+        ),
+        Mutant(
+            "leader-ignores-window",
+            "sprawl.pending.pending_fetch:PendingFetch.read_slowly",
+            "self.context.has_window",
+            "False",
+        ),
+    ],
+    scenes.slow_readers: [
+        Mutant(
+            "piece-without-reservation",
+            "sprawl.any_node.pieces:PieceReservation.reserve",
+            "(self._turn, self._records)",
+            "()",
+        ),
+    ],
+    scenes.bulk_load: [
+        Mutant("bulk-delays-small-records", f"{_PRODUCE}._send", "batches[0].line.is_bulk", "False"),
+        Mutant("no-receipts", _RECEIVING, "self.send([_RECEIPT])", "pass"),
+    ],
+    scenes.lost_leader: [
+        Mutant("batch-waits-for-leader", f"{_PRODUCE}._may_wait", "min(seconds, answer.seconds)", "answer.seconds"),
+        Mutant("silence-goes-unnoticed", f"{_RELAY}._watch", "if self._has_receipts", "if False"),
+    ],
+    scenes.revoked_right: [
+        Mutant("old-rights-serve", f"{_RIGHTS}._expire", "self._old_rights.begin(self._partitions)", "pass"),
+        Mutant(
+            "silence-renews-rights", f"{_RIGHTS}._metadata_offset", "except NotListeningError", "except ClientError"
+        ),
+    ],
+    scenes.no_controller: [
+        Mutant("rights-need-controller", f"{_RIGHTS}._metadata_offset", "return -1", "return None"),
+    ],
+    scenes.named_brokers: [
+        Mutant("java-sees-one-broker", "sprawl.routing.endpoints:Endpoints.routes", "shown | reachable", "shown"),
+    ],
+}
+RELAY_MUTANTS: Final = [(scene, mutant) for scene, mutants in _BY_SCENE.items() for mutant in mutants]
+
+
+def first_catch(scene: scenes.Scene, mutant: Mutant, seeds: Iterable[int]) -> str:
+    """Returns the difference in the first pair that agrees only without the bug; empty if there is none."""
+    for seed in seeds:
+        with planted(mutant):
+            problem = difference(seed, [scene])
+        if problem and not difference(seed, [scene]):
+            return problem
+    return ""
