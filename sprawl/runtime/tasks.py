@@ -13,7 +13,7 @@ T = TypeVar("T")
 _AFTER_BUG_SECONDS: Final = 5.0
 
 
-def restarting(work: Callable[[], Awaitable[object]], name: str) -> asyncio.Task[None]:
+def restarting(work: Callable[[], Coroutine[Any, Any, object]], name: str) -> asyncio.Task[None]:
     """Runs long-lived work until it returns or is cancelled. After an exception, reports it and begins again.
 
     Work whose failure must end the node belongs into `NodeFeature.tasks`."""
@@ -21,7 +21,7 @@ def restarting(work: Callable[[], Awaitable[object]], name: str) -> asyncio.Task
     async def run() -> None:
         while True:
             try:
-                await work()
+                await asyncio.create_task(work(), name=name)  # a failed `TaskGroup` leaves its task `cancelling`
                 return
             except Exception as problem:  # noqa: BLE001 - the event loop logs it
                 message = f"{name} broke, and begins again in {_AFTER_BUG_SECONDS:g} s; this is a bug"

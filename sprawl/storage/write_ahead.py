@@ -25,7 +25,7 @@ from sprawl.config.topics import Durability
 from sprawl.runtime import File, Runtime
 from sprawl.runtime.interface import is_full
 from sprawl.runtime.pauses import set_within
-from sprawl.runtime.tasks import cancel_all, side_by_side
+from sprawl.runtime.tasks import cancel_all, restarting, side_by_side
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.directories import DELETED, PartitionDirectory
 from sprawl.storage.disk_work import DiskWork
@@ -118,7 +118,7 @@ class WriteAheadLog:
         await self.replay.run()
         self._has_replayed = True
         if self._lap_bytes:
-            self._task = asyncio.create_task(self._run(), name="write-ahead log")
+            self._task = restarting(self._run, "write-ahead log")
 
     def generation_of(
         self, directory: PartitionDirectory, sync_entries: Callable[[], Awaitable[None]]

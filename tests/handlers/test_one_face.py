@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 from uuid import UUID
 
@@ -14,7 +15,7 @@ from sprawl.metadata.image import ListenerImage
 from sprawl.routing.endpoints import AdvertisedAddress, Endpoints
 from sprawl.routing.leader_hints import LeaderHints
 from sprawl.security.access import ANONYMOUS
-from sprawl.wire.dispatch import RequestContext
+from sprawl.wire.dispatch import RequestContext, answer_of
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeClusterRequest,
@@ -157,15 +158,22 @@ def test_leader_hints_name_the_single_advertised_broker() -> None:
     serve(run)
 
 
-def test_operators_are_told_every_broker_and_the_true_leaders() -> None:
+def test_java_is_told_every_broker_and_the_true_leaders() -> None:
     async def run(served: Served) -> None:
         for number in (2, 3):
             await join(served, number)
         await spread_topic(served, "topic")
-        described = await served.ask(DescribeTopicPartitionsRequest())
+        java = replace(context(), software_name="apache-kafka-java")
+
+        async def ask(request: Any) -> Any:
+            return await answer_of(served.routes[request.API_KEY](java, request))
+
+        assert [each.broker_id for each in (await served.ask(DescribeClusterRequest())).brokers] == [1]
+        assert set(endpoints(served).routes(java).shown) == {1, 2, 3}
+        described = await ask(DescribeTopicPartitionsRequest())
         leaders = [each.leader_id for each in described.topics[0].partitions]
         assert leaders == [1, 2, 3]
-        cluster = await served.ask(DescribeClusterRequest())
+        cluster = await ask(DescribeClusterRequest())
         assert {each.broker_id for each in cluster.brokers} >= set(leaders), "tools look leaders up there"
         assert {(each.host, each.port) for each in cluster.brokers} == {(PROXY.host, PROXY.port)}
         assert {each.broker_id: each.rack for each in cluster.brokers} == {1: None, 2: "r", 3: "r"}

@@ -108,7 +108,7 @@ class SmallRecords:
 
     def __init__(self, node: SprawlServer) -> None:
         common = {"bootstrap.servers": node.bootstrap, "socket.nagle.disable": "true"}
-        self._producer = Producer({**common, "linger.ms": 0})
+        self._producer = Producer({**common, "linger.ms": 0, "log_level": 3})
         self.consumer = Consumer({**common, "group.id": "bench", "enable.auto.commit": False})
         self.consumer.assign([TopicPartition("small", 0, OFFSET_END)])
         while self.consumer.poll(0.3) is None:
@@ -116,6 +116,7 @@ class SmallRecords:
 
     def next_ms(self) -> float:
         time.sleep(0.003)
+        self._producer.poll(0)
         value, began = os.urandom(100), time.perf_counter()
         self._producer.produce("small", value)
         while (record := self.consumer.poll(1)) is None or record.value() != value:
@@ -163,7 +164,7 @@ def _growth_mb(node: SprawlServer) -> float:
 
 
 def main(
-    rounds: Annotated[int, typer.Option(help="Rounds, of which the medians are shown.", min=1)] = 5,
+    rounds: Annotated[int, typer.Option(help="Rounds, of which the medians are shown.", min=1)] = 3,
     earlier: Annotated[str, typer.Option(help="Commit of the earlier version, which runs uncompiled.")] = "5dfda9c",
 ) -> None:
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
