@@ -144,7 +144,7 @@ class MetadataQuorum:
     def image_current_at(self) -> float:
         """The latest time at which `image` had all committed records, by the event loop's clock."""
         is_sure = self.in_charge and self._replica.raft.surely_leads(self._replica.clock.monotonic())
-        return asyncio.get_running_loop().time() if is_sure else self._follower.current_at
+        return asyncio.get_running_loop().time() if is_sure else self._follower.image_current_at
 
     @property
     def leader_id(self) -> int:
