@@ -59,4 +59,25 @@ OPERATOR_MUTANTS: Final = (
         "return spans",
         "return {}",
     ),
+    Mutant(
+        "stops-need-no-grant",
+        "sprawl.node.stops_feature:StopsFeature._with_grant",
+        "not self._has_grants",
+        "True",
+    ),
+    Mutant("grant-never-ends", "sprawl.controller.stop_grants:StopGrants.end", ">= GRANT_SECONDS", "< 0"),
+    Mutant(
+        "stops-beside-a-dead-machine",
+        "sprawl.controller.stops:StopJudge.stop_obstacle",
+        "self._census.hosts[broker]",
+        "frozenset()",
+    ),
+    Mutant("empty-pods-are-ready", "sprawl.controller.stops:StopJudge._backlog", "< _BUDGET_HOLDERS", "< 0"),
+    Mutant("queued-growth-is-overlooked", "sprawl.controller.stops:ReplicaCensus._coming", "[:missing]", "[:0]"),
+    Mutant(
+        "second-machine-is-needed",
+        "sprawl.metadata.growth_minimum:copies_needed",
+        "min(noted.copies, min_insync_replicas)",
+        "min_insync_replicas",
+    ),
 )

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from time import process_time
 from typing import Final
 
+from tools.simulate.operators.maintenance import maintenance_story
 from tools.simulate.operators.repairs import repair_story
 from tools.simulate.operators.world import OperatorStory, OperatorWorld
 from tools.simulate.planting import Mutant, planted
@@ -22,6 +23,8 @@ STORIES: Final[Sequence[Callable[[random.Random], OperatorStory]]] = (
     repair_story,
     repair_story,
     repair_story,
+    maintenance_story,
+    maintenance_story,
 )
 """The seeds take these in turn."""
 _LIMIT_SECONDS: Final = 900.0
