@@ -21,6 +21,7 @@ nav:
       - how-to/from-kafka.md
       - how-to/compose.md
       - how-to/connect.md
+      - how-to/cdc.md
       - how-to/three-nodes.md
       - how-to/load-balancer.md
       - how-to/topics-in-git.md

@@ -1,4 +1,4 @@
-"""Finds the records of one key."""
+"""Finds and erases the records of one key."""
 
 from __future__ import annotations
 
@@ -9,14 +9,17 @@ from sprawl.api.problems import Problem
 from sprawl.api.record_search import answer_with
 from sprawl.api.records import PAGE_BYTES
 from sprawl.contract.fields import Spec
-from sprawl.contract.records import MOST_MATCHES, RecordsOfKey
+from sprawl.contract.records import MOST_MATCHES, KeyErasure, RecordsOfKey
+from sprawl.operations.key_erasure import erase_key
 from sprawl.operations.key_search import KeySearch
 from sprawl.operations.record_reading import refusal_for
 from sprawl.reading.left_out import LeftOut
+from sprawl.reading.reader import RecordReader
 from sprawl.schemas.exact_json import bytes_of_json
 
 _SECONDS: Final = 20.0
 _MOST_BYTES: Final = 4 * PAGE_BYTES
+KeyEncoding = Annotated[Literal["text", "base64"], "Form of the key in the path."]
 
 
 class KeyRoutes(HttpRoutes):
@@ -28,21 +31,11 @@ class KeyRoutes(HttpRoutes):
         key: str,
         history: Annotated[bool, "true: also older records, of all partitions."] = False,
         limit: Annotated[int, "Most records of the history.", Spec(1, MOST_MATCHES)] = 100,
-        encoding: Annotated[Literal["text", "base64"], "Form of the key in the path."] = "text",
+        encoding: KeyEncoding = "text",
     ) -> EncodedAnswer[RecordsOfKey]:
         """Get the newest record of a key, or its history, the newest first. A null value has deleted the key."""
         cluster = self._cluster
-        cluster.leaders(call.caller, topic)  # refuses a topic that the caller may not see
-        if cluster.readers.hides_key(call.caller, topic):
-            raise Problem(
-                403, f"the keys of {topic} are hidden from {call.caller.principal}", "TOPIC_AUTHORIZATION_FAILED"
-            )
-        try:
-            key_bytes = bytes_of_json({"base64": key} if encoding == "base64" else key)
-        except ValueError as problem:
-            raise Problem(400, f"the key is {problem}") from None
-        quota = cluster.readers.quota(call.caller, _SECONDS)
-        reader = cluster.readers.of(call.caller, topic, quota)
+        reader, key_bytes = self._reader_and_key(call, topic, key, encoding)
         search = KeySearch(cluster.of(call.caller), reader, key_bytes, _SECONDS, reader.most_bytes(_MOST_BYTES))
         result = await (search.history(limit) if history else search.newest())
         for partition, newest in result.records[:1]:
@@ -57,3 +50,30 @@ class KeyRoutes(HttpRoutes):
             schema_problem=result.schema_problem or None,
         )
         return await answer_with(reader, [*result.records, *result.unreadable], facts)
+
+    @route("GET", "/v1/topics/{topic}/keys/{key}/copies", problems=(404, 409, 429))
+    async def get_key_copies(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
+        """Plan or check the erasure of a key: where it can still be read, and until when."""
+        reader, key_bytes = self._reader_and_key(call, topic, key, encoding)
+        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, execute=False, seconds=_SECONDS)
+
+    @route("DELETE", "/v1/topics/{topic}/keys/{key}", problems=(404, 409, 429))
+    async def delete_key(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
+        """Write a tombstone to each partition of a compacted topic that has the key. Check `gaps` in the answer."""
+        reader, key_bytes = self._reader_and_key(call, topic, key, encoding)
+        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, execute=True, seconds=_SECONDS)
+
+    def _reader_and_key(self, call: ApiCall, topic: str, key: str, encoding: str) -> tuple[RecordReader, bytes]:
+        """Raises `Problem`."""
+        cluster = self._cluster
+        cluster.leaders(call.caller, topic)  # refuses a topic that the caller may not see
+        if cluster.readers.hides_key(call.caller, topic):
+            raise Problem(
+                403, f"the keys of {topic} are hidden from {call.caller.principal}", "TOPIC_AUTHORIZATION_FAILED"
+            )
+        try:
+            key_bytes = bytes_of_json({"base64": key} if encoding == "base64" else key)
+        except ValueError as problem:
+            raise Problem(400, f"the key is {problem}") from None
+        quota = cluster.readers.quota(call.caller, _SECONDS)
+        return cluster.readers.of(call.caller, topic, quota), key_bytes

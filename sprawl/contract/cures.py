@@ -73,6 +73,6 @@ class CurePlan(Struct, frozen=True):
 
 
 class UnreadWarning(Struct, frozen=True):
-    group: Annotated[str | None, "null: the groups could not be asked."]
+    group: Annotated[str | None, "null: the groups could not be asked, or the warning concerns all readers."]
     records: Annotated[int | None, "Unread records that the change concerns; null: unknown."]
     message: str

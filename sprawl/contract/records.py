@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import StrEnum
-from typing import Annotated, Final
+from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Struct
 
@@ -157,3 +157,25 @@ class RecordsOfKey(FoundRecords, kw_only=True):
     searched: Annotated[list[int], "Partitions that were searched."]
     unfinished: Annotated[list[int], "Partitions whose older records were not searched in 20 seconds and the quota."]
     schema_problem: Annotated[str | None, "Reason why keys with a schema could not be compared."]
+
+
+class KeyCopy(Struct):
+    place: Literal["partition", "tier", "table"]
+    partition: int | None = None
+    records: Annotated[int | None, "Readable records of the key with a value; null: not searched."] = None
+    latest: Annotated[int | None, "Timestamp of the key's last record there."] = None
+    tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
+        None
+    )
+    gone_by: Annotated[int | None, "Time by which the values are gone, once the tombstones exist; null: no limit."] = (
+        None
+    )
+
+
+class KeyErasure(Struct):
+    """Times are milliseconds since 1970."""
+
+    copies: list[KeyCopy]
+    readable: Annotated[bool | None, "True if values of the key can still be read; null: unknown, see the others."]
+    gaps: Annotated[list[str], "Reasons why the search may have missed records."]
+    notes: list[str]

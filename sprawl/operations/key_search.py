@@ -1,4 +1,4 @@
-"""Finds the records of one key, the newest first: by offset within a partition, and by time between partitions.
+"""Finds the records of one key, the newest first, by the rule in `reading/key_order.py`.
 
 Any partition may have the key, because partitions are added, and producers differ. The search begins at the ends of
 those that the usual producers choose. Once it has a record, it reads only as far back as others can be newer.
@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import Counter, deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from heapq import merge
@@ -23,10 +23,12 @@ from sprawl.operations.offsets import EARLIEST, LATEST, Partition, known_offsets
 from sprawl.operations.record_reading import search_cursor
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
+from sprawl.reading.key_order import KeyRank
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import QuotaUsedUp
 from sprawl.reading.reader import RecordReader, resting
 from sprawl.reading.wanted_key import WantedKey
+from sprawl.schemas.framing import RecordPart
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.keys import usual_partitions
 from sprawl_protocol.records import Record
@@ -58,6 +60,18 @@ class KeyRecords:
     """The first records whose keys are not known, with their partitions."""
     schema_problem: str = ""
     """Reason why keys with a schema could not be compared."""
+
+    def gaps(self, topic: str) -> Iterator[str]:
+        """Yields the reasons why the search may have missed records of the key."""
+        if self.unavailable:
+            partitions = ", ".join(map(str, self.unavailable))
+            yield f"partitions {partitions} do not answer, and may have newer records of the key"
+        for partition, record in self.unreadable:
+            yield f"{topic}-{partition}@{record.offset} may have the key: {record.problem}"
+        if self.schema_problem:
+            yield f"keys with a schema were not compared: {self.schema_problem}"
+        if self.unfinished:
+            yield f"partitions {', '.join(map(str, self.unfinished))} were not searched to their start in time"
 
 
 class KeySearch:
@@ -159,11 +173,11 @@ class KeySearch:
         return end if offset < 0 else max(start, offset)
 
     def _add(self, partition: int, older: _LastRecords) -> None:
-        """Keeps the newest records of all partitions that fit into the answer. Equal times count as in `latest()`."""
+        """Keeps the newest records of all partitions that fit into the answer."""
         self._matches.setdefault(partition, []).extend(reversed(older.records))
         runs = [[(number, record) for record in records] for number, records in self._matches.items()]
         budget = ReadBudget(self._most_bytes, self._limit)
-        merged = merge(*runs, key=lambda match: (-match[1].timestamp, -match[0]))
+        merged = merge(*runs, key=lambda match: KeyRank(match[1].timestamp, match[0]), reverse=True)
         self._result.records = list(takewhile(lambda match: budget.take(size_of(match[1])), merged))
         kept = Counter(number for number, _ in self._result.records)
         for number, records in self._matches.items():
@@ -208,8 +222,47 @@ class KeySearch:
                 assert isinstance(record, LeftOut), "all others have a key"
                 unreadable.append(record)
             elif self._key.is_key_of(known) and (visible := self._reader.masked(known)).key == known.key:
-                last.add(record if isinstance(record, LeftOut) else detached(visible))
+                last.add(self._kept(record, visible))
         return last.records, unreadable
+
+    def _kept(self, record: Record | LeftOut, visible: Record) -> Record | LeftOut:
+        return record if isinstance(record, LeftOut) else detached(visible)
+
+
+@dataclass(slots=True)
+class StoredKey:
+    """The records with the same bytes as key in one partition. Compaction takes each such set alone."""
+
+    partition: int
+    last: Record
+    """Has no content, and only the header that names the key's schema."""
+    values: int = 0
+    """Records that are no tombstones."""
+
+    @property
+    def is_live(self) -> bool:
+        return self.last.value is not None
+
+
+class KeySurvey(KeySearch):
+    """Counts all records of a key, and keeps none."""
+
+    async def stored(self) -> tuple[list[StoredKey], KeyRecords]:
+        """Also returns the gaps of the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+        self._stored: dict[tuple[int, bytes], StoredKey] = {}
+        result = await self.history(_MOST_OFFSETS)
+        return [self._stored[place] for place in sorted(self._stored)], result
+
+    def _kept(self, record: Record | LeftOut, visible: Record) -> Record:
+        value = None if visible.value is None and not isinstance(record, LeftOut) else b""
+        naming = [header for header in visible.headers if header[0] == RecordPart.KEY.header]
+        return detached(Record(record.offset, record.timestamp, visible.key, value, naming))
+
+    def _add(self, partition: int, older: _LastRecords) -> None:
+        for record in reversed(older.records):
+            assert isinstance(record, Record), "`_kept` makes them"
+            stored = self._stored.setdefault((partition, bytes(record.key or b"")), StoredKey(partition, record))
+            stored.values += record.value is not None
 
 
 class _LastRecords:

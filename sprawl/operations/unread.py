@@ -14,7 +14,7 @@ from sprawl.config.definitions import split_list
 from sprawl.config.topics import WAIT_BYTES, WAIT_GROUPS
 from sprawl.contract.cures import UnreadWarning
 from sprawl.operations.cluster_queries import ClusterQueries
-from sprawl.operations.configs import settings_of, value_without_own
+from sprawl.operations.configs import settings_of, topic_settings, value_without_own
 from sprawl.operations.errors import NOT_FOUND, ClusterRefusedError
 from sprawl.operations.group_lags import Read, known_verdicts, read_by_groups
 from sprawl.operations.groups import MarkerEnds, marker_ends
@@ -51,7 +51,15 @@ class TopicReaders:
 
     async def before_more_partitions(self, topic: str) -> list[UnreadWarning]:
         effect = ": keys move to other partitions, so newer records of a key can overtake these, out of order"
-        return await _or_unknown(topic, self._warnings(topic, effect))
+        warnings = await _or_unknown(topic, self._warnings(topic, effect))
+        settings = (await topic_settings(self._cluster, [topic], [_POLICY])).get(topic, {})
+        if "compact" in split_list(settings.get(_POLICY, "")):
+            message = (
+                f"{topic} is compacted: old values stay in their partitions, where new values and tombstones of their "
+                "keys no longer replace them. `topic erase` removes a key from all partitions"
+            )
+            warnings.append(UnreadWarning(None, None, message))
+        return warnings
 
     async def before_settings(self, topic: str, changes: Mapping[str, str | None]) -> list[UnreadWarning]:
         """Warns of settings that delete records sooner. None restores a default."""

@@ -45,7 +45,7 @@ _NEWEST: Final = """
         FROM keys LEFT JOIN identities USING (k, h) WHERE k IS NOT NULL GROUP BY ALL
     ) GROUP BY key
 """
-"""By offset within a partition, and by time if the key is in several partitions."""
+"""The rule of `reading/key_order.py`."""
 _AS_WRITTEN: Final = (
     "SET disabled_optimizers = 'join_order,build_side_probe_side'; SET preserve_insertion_order = false"
 )

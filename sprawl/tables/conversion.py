@@ -126,7 +126,23 @@ class MergeFile:
 
 @dataclass(frozen=True, slots=True)
 class NoteTombstones:
-    """Notes the tombstones of a Parquet file for `EraseRows`. `TakenRecords.rows` has their number."""
+    """Notes the tombstones of a Parquet file for `EraseRows`."""
+
+    ends: Sequence[int]
+    """The table has all records before these offsets, one for each partition. Later tombstones wait."""
+    content: Buffer
+
+
+@dataclass(frozen=True, slots=True)
+class TombstoneCounts:
+    noted: int
+    later: int
+    is_full: bool
+
+
+@dataclass(frozen=True, slots=True)
+class NoteOlderRows:
+    """Finds the rows that noted tombstones of other partitions erase. A file without their keys `is_current`."""
 
     content: Buffer
 
@@ -239,6 +255,8 @@ Message = (
     | FinishFiles
     | MergeFile
     | NoteTombstones
+    | TombstoneCounts
+    | NoteOlderRows
     | ForgetTombstones
     | EraseRows
     | FinishMerge
@@ -255,6 +273,7 @@ _BODIES: Final = {
     "TakeRecords": "batches",
     "MergeFile": "content",
     "NoteTombstones": "content",
+    "NoteOlderRows": "content",
     "EraseRows": "content",
     "LearnRest": "content",
     "RenewFile": "content",

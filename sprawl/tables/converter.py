@@ -30,6 +30,7 @@ from sprawl.tables.conversion import (
     LearnRest,
     MergeFile,
     Message,
+    NoteOlderRows,
     NoteTombstones,
     ReadFile,
     RenewFile,
@@ -176,8 +177,9 @@ class Converter:
             case MergeFile():
                 return self._merge(request)
             case NoteTombstones():
-                count = self._tombstones.note(request.content)
-                return TakenRecords(0, -1, count, is_full=self._tombstones.is_full)
+                return self._tombstones.note(request.content, request.ends)
+            case NoteOlderRows():
+                return SeenFile(is_current=not self._tombstones.note_older_rows(request.content))
             case ForgetTombstones():
                 self._tombstones = NotedTombstones()
                 return TakenRecords(0, -1, 0)

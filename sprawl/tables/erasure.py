@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Sequence
 from typing import Final
 
 from sprawl.runtime import Clock
@@ -17,9 +18,11 @@ from sprawl.tables.conversion import (
     Files,
     FinishMerge,
     ForgetTombstones,
+    NoteOlderRows,
     NoteTombstones,
     SeenFile,
     TakenRecords,
+    TombstoneCounts,
 )
 from sprawl.tables.lake_table import LakeTable, TableChange
 from sprawl.tables.table_files import AskConverter, TableFiles
@@ -47,14 +50,14 @@ class TableErasure:
         """True at first, because the writer before may have died."""
         self.due_at = -math.inf
 
-    async def run(self, topic: TopicTable, *, is_last: bool) -> TableVersion | None:
-        """Returns the newest version. `is_last`: no later run will sweep."""
+    async def run(self, topic: TopicTable, ends: Sequence[int], *, is_last: bool) -> TableVersion | None:
+        """Returns the newest version. The table has all records before `ends`. `is_last`: no later run will sweep."""
         began = self._clock.monotonic()
         if not await self._sweep(topic):
             return None
         while True:
             base = await topic.settled()
-            if not await self._note_tombstones(topic.rows, base):
+            if not await self._note_tombstones(topic.rows, base, ends):
                 break
             self._needs_sweep = True
             if not await self._erase(topic, base):
@@ -68,7 +71,7 @@ class TableErasure:
         self._needs_sweep = self._needs_sweep and not await topic.sweep()
         return not self._needs_sweep
 
-    async def _note_tombstones(self, table: LakeTable, base: TableVersion) -> bool:
+    async def _note_tombstones(self, table: LakeTable, base: TableVersion, ends: Sequence[int]) -> bool:
         """Gives the converter as many tombstones as it can hold. Returns False if the table has none."""
         await self._ask(ForgetTombstones(), TakenRecords)
         files = [entry.file for entry in await table.files(base)]
@@ -76,32 +79,43 @@ class TableErasure:
         has_tombstones = False
         for file in files:
             if file.path not in self._without_tombstones:
-                noted = await self._ask(NoteTombstones(await table.read(file)), TakenRecords)
-                if not noted.rows:
+                counts = await self._ask(NoteTombstones(ends, await table.read(file)), TombstoneCounts)
+                if not counts.noted and not counts.later:
                     self._without_tombstones.add(file.path)
-                    continue
-                has_tombstones = True
-                if noted.is_full:
+                has_tombstones |= counts.noted > 0
+                if counts.is_full:
                     break
         return has_tombstones
 
     async def _erase(self, topic: TopicTable, base: TableVersion) -> bool:
         """Begins with the invalid records, because the tombstones leave with the other rows."""
         invalid = await topic.newest_invalid()
+        suspects = await self._with_noted_keys(topic.rows, base)
         if invalid.snapshot is not None:
-            change = await self._without_erased(topic.invalid, invalid)
+            suspects |= await self._with_noted_keys(topic.invalid, invalid)
+            change = await self._without_erased(topic.invalid, invalid, suspects)
             await topic.invalid.newest()  # a commit must follow a look within minutes
             if await topic.invalid.add(invalid, change) is None:
                 return False
-        version = await topic.change(await self._without_erased(topic.rows, base))
+        version = await topic.change(await self._without_erased(topic.rows, base, suspects))
         if version is not None:
             log.info("table at %s: %d rows erased by tombstones", topic.rows.location, base.rows - version.rows)
         return version is not None
 
-    async def _without_erased(self, table: LakeTable, base: TableVersion) -> TableChange:
+    async def _with_noted_keys(self, table: LakeTable, base: TableVersion) -> set[str]:
+        """Shows all files to the converter before it erases a row. Returns the paths of those with noted keys."""
+        return {
+            entry.file.path
+            for entry in await table.files(base)
+            if not (await self._ask(NoteOlderRows(await table.read(entry.file)), SeenFile)).is_current
+        }
+
+    async def _without_erased(self, table: LakeTable, base: TableVersion, suspects: set[str]) -> TableChange:
         schema = base.table_schema
         removed, added = [], []
         for entry in await table.files(base):
+            if entry.file.path not in suspects:
+                continue
             seen = await self._ask(EraseRows(schema.columns, schema.last_id, await table.read(entry.file)), SeenFile)
             if not seen.is_current:
                 removed.append(entry)

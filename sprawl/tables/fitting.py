@@ -28,6 +28,7 @@ NOTHING: Final = object()
 """Stands for no rest, because null is a value."""
 Fitter = Callable[[Any], tuple[Any, Any]]
 _JSON_STARTS: Final = tuple("{[-0123456789tf")
+_EPOCH_DAY: Final = date(1970, 1, 1).toordinal()
 _FRACTION: Final = re.compile(r"(\.\d{6})\d+")
 """Digits behind microseconds."""
 _MANY_DIGITS: Final = Context(prec=100)
@@ -309,6 +310,9 @@ def _exact(value: Any) -> Decimal:
 
 
 def _date(value: Any) -> date:
+    """A whole number counts days since 1970, as in Avro, Kafka Connect and Debezium."""
+    if isinstance(value, int) and not isinstance(value, bool):
+        return date.fromordinal(_integer(_EPOCH_DAY + value, range(1, date.max.toordinal() + 1)))
     return value if isinstance(value, date) else date.fromisoformat(_text(value))
 
 

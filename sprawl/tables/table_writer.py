@@ -145,6 +145,8 @@ class TableWriter:
         self._files = TableFiles(self._ask)
         erase_lag = settings.erase_lag_seconds
         self._erasure = None if erase_lag is None else TableErasure(self._ask, runtime.clock, erase_lag)
+        self._erase_ends: Mapping[int, int] | None = None
+        """The ends of the partitions for which a due erasure waits."""
         self._schedule = CommitSchedule[asyncio.Future[None]](settings.lag_seconds)
         self._lost: LostRecords | None = None
         """Set until the table has no rows of these records."""
@@ -171,6 +173,11 @@ class TableWriter:
 
     async def catch_up(self) -> None:
         """Returns once the table has the records that are committed now. Raises `ClientError`, `ApiError`."""
+        done, _ = await self._want_present_records()
+        await done
+
+    async def _want_present_records(self) -> tuple[asyncio.Future[None], dict[int, int]]:
+        """Returns a future for the commit of the records that the topic has now, and their ends."""
         await self._reader.refresh()
         ends = await self._reader.ends()
         if ends.keys() - self._batch.positions.keys():
@@ -178,7 +185,7 @@ class TableWriter:
         done = asyncio.get_running_loop().create_future()
         self._schedule.add_query(done, ends)
         self._hurry.set()
-        await done
+        return done, ends
 
     async def run(self, *, once: bool = False) -> None:
         """Writes until it is cancelled; with `once`, until the table has the records that there are now.
@@ -212,6 +219,7 @@ class TableWriter:
         if base is None:
             return False
         ends = await self._reader.ends() if once else {}
+        self._erase_ends = None
         self._look_at = -math.inf
         while True:
             batch, now = self._batch, self._clock.monotonic()
@@ -229,7 +237,7 @@ class TableWriter:
             base = await self._erase(topic, base, now, is_last=all_read)
             if base is None:
                 return False
-            if now >= self._clean_at:
+            if now >= self._clean_at and self._erase_ends is None:
                 base = await self._clean(topic, base)
                 self._clean_at = now + _CLEAN_EVERY
             self._answer(base.positions if batch.has_news else batch.positions)
@@ -433,7 +441,16 @@ class TableWriter:
         precedes_retention = self._settings.retention_ms >= 0 and now >= self._clean_at
         if self._erasure is None or not (now >= self._erasure.due_at or is_last or precedes_retention):
             return base
-        version = await self._erasure.run(topic, is_last=is_last)
+        committed = base.positions if self._batch.has_news else self._batch.positions
+        if is_last:
+            self._erase_ends = {partition: position.offset for partition, position in committed.items()}
+        elif self._erase_ends is None:
+            _, self._erase_ends = await self._want_present_records()
+        if not has_reached(committed, self._erase_ends):  # a row of another partition could outlive its tombstone
+            return base
+        ends = [end for _, end in sorted(self._erase_ends.items())]
+        self._erase_ends = None
+        version = await self._erasure.run(topic, ends, is_last=is_last)
         return version if version is not None and version.positions == base.positions else None
 
     async def _clean(self, topic: TopicTable, base: TableVersion) -> TableVersion:

@@ -55,6 +55,7 @@ ON_THE_TOURS_BROKER = (
     "docs/how-to/tables.md",
     "docs/how-to/consumer-behind.md",
     "docs/how-to/topics-in-git.md",
+    "docs/how-to/cdc.md",
     "docs/undo.md",
     "docs/erasure.md",
     "docs/http-api.md",

@@ -41,8 +41,8 @@ class ErasingWorld:
         policy = Policy(deadline=20.0, attempt=5.0)
         self.store = ObjectStore(Faulty(InMemory(self.bucket, runtime), self.faults, runtime), runtime, policy)
 
-    def send(self, key, value, partition=0):
-        self.topic.partitions[partition].append([value], key=key)
+    def send(self, key, value, partition=0, timestamp=1000):
+        self.topic.partitions[partition].append([value], key=key, timestamp=timestamp)
 
     async def write(self, settings=ERASING, *, once=False):
         lake, converter = Lake(self.store, "memory", self.runtime), ConverterProcess(self.runtime)
@@ -84,6 +84,21 @@ def test_rows_of_a_key_leave_all_files_within_the_lag_and_others_stay():
         await asyncio.sleep(62)
         assert world.in_files() == await world.in_tables() == [(0, 1), (0, 3), (0, 4), (0, 5), (0, 7), (1, 0)]
         assert (await (await world.tables()).rows.newest()).rows == 5
+        writing.cancel()
+
+    tell(story)
+
+
+def test_deleted_row_of_a_former_partition_never_returns_although_it_is_read_late():
+    async def story(world):
+        world.send(b"ada", None, timestamp=2000)
+        await world.write(replace(ERASING, erase_lag_seconds=None), once=True)
+        for timestamp in (3000, 1000):  # the last record of a partition counts, whatever the times before it are
+            world.send(b"ada", b'{"n": 0}', partition=1, timestamp=timestamp)
+        world.send(b"bob", b'{"n": 1}', partition=1)
+        writing = asyncio.ensure_future(world.write())
+        await asyncio.sleep(62)
+        assert world.in_files() == await world.in_tables() == [(1, 2)]
         writing.cancel()
 
     tell(story)
@@ -144,10 +159,10 @@ def test_writers_that_die_and_race_erase_the_right_rows(seed, monkeypatch):
         while not writers.done():
             partition, key = rng.randrange(2), b"%d" % rng.randrange(8)
             value = rng.choice([b'{"n": 1}', b'{"n": 2}', b'{"m": "x"}', b"no JSON", None])
-            kept.setdefault((partition, key), []).append((partition, world.topic.partitions[partition].end))
+            kept.setdefault(key, []).append((partition, world.topic.partitions[partition].end))
             if value is None:
-                del kept[partition, key]
-            world.send(key, value, partition)
+                del kept[key]
+            world.send(key, value, partition, world.runtime.clock.wall_ms())
             await asyncio.sleep(0.5)
         await writers
         world.faults.heal()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from datetime import datetime
+from datetime import date, datetime
 from decimal import Decimal
 from typing import Any
 
@@ -83,6 +83,9 @@ def test_a_value_is_in_its_column_or_in_rest(first: Any, then: Any, expected: di
         ("decimal(10,2)", "2147483648", None),
         ("decimal(30,10)", "1234567890.1234567891", Decimal("1234567890.1234567891")),
         ("decimal(38,10)", "-1234567890123456789012345678", Decimal("-1234567890123456789012345678")),
+        ("date", "19724", date(2024, 1, 2)),
+        ("date", "-1", date(1969, 12, 31)),
+        ("date", "20240102", None),
         ("timestamp", '"2024-01-02T03:04:05+02:00"', datetime.fromisoformat("2024-01-02T01:04:05")),
     ],
 )

@@ -1,32 +1,35 @@
-"""`sprawl-admin topic get TOPIC KEY`: the newest record of a key, or its history."""
+"""`sprawl-admin topic get` and `topic erase`: the records of one key."""
 
 from __future__ import annotations
 
 import re
 from base64 import b64encode
-from collections.abc import Iterator
 from typing import Annotated, Final
 
 import typer
 
 from sprawl.admin.command_line import bytes_of
-from sprawl.admin.commands.record import Separator, Topic, schemas_for
+from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.errors import fail, wrong_usage
-from sprawl.admin.options import LOCAL, Bootstrap, Timeout, target
-from sprawl.admin.output import visible
+from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, Yes, for_people, show_rows, target
+from sprawl.admin.output import Cells, all_cells, visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
 from sprawl.admin.times import utc
-from sprawl.operations.errors import NOT_FOUND, PARTIAL
-from sprawl.operations.key_search import KeyRecords, KeySearch
+from sprawl.contract.records import KeyCopy, KeyErasure
+from sprawl.operations.errors import NOT_FOUND, PARTIAL, UNHEALTHY, USAGE
+from sprawl.operations.key_search import KeyRecords, KeySearch, KeySurvey
 from sprawl.operations.record_lines import LineFormat, write_line
 from sprawl.operations.record_reading import refusal_for
-from sprawl.reading.budget import ANY_SIZE
 from sprawl.reading.left_out import LeftOut
-from sprawl.reading.reader import RecordReader
 from sprawl.schemas.exact_json import bytes_of_json
 
 app: Final = typer.Typer()
+_CHECKED: Final = {
+    True: ("values of the key can still be read", UNHEALTHY),
+    None: ("no value of the key was found, but not all copies were searched", PARTIAL),
+    False: ("no value of the key can be read", 0),
+}
 
 
 @app.command("get")
@@ -58,9 +61,7 @@ def topic_get(
 
     async def work(session: Session) -> tuple[KeyRecords, list[str]]:
         schemas = await schemas_for(settings, session, timeout)
-        reader = (
-            RecordReader(topic, mask=None, quota=None, largest=ANY_SIZE) if schemas is None else schemas.reader(topic)
-        )
+        reader = reader_of(topic, schemas)
         search = KeySearch(session, reader, wanted)
         result = await (search.history(count) if history else search.newest())
         lines = []
@@ -70,10 +71,15 @@ def topic_get(
             decoded = {} if schemas is None else await schemas.contents(topic, record)
             if history or record.value is not None:
                 lines.append(write_line(topic, partition, record, shape, separator, decoded))
+        if result.records and not lines:
+            stored, _ = await KeySurvey(session, reader, wanted).stored()
+            if live := ", ".join(str(form.partition) for form in stored if form.is_live):
+                step = "`topic erase` removes them"
+                typer.echo(f"Warning: partitions {live} keep older values without a tombstone: {step}.", err=True)
         return result, lines
 
     result, lines = run(target(bootstrap, timeout), work)
-    gaps = list(_gaps(topic, result))
+    gaps = list(result.gaps(topic))
     for gap in gaps:
         typer.echo(f"Warning: {gap}.", err=True)
     if result.held_back:
@@ -92,15 +98,57 @@ def topic_get(
         fail(f"the key {visible(key)} was deleted at {deleted}; --history shows its older records.", NOT_FOUND)
 
 
-def _gaps(topic: str, result: KeyRecords) -> Iterator[str]:
-    """Yields the reasons why the search may have missed records of the key."""
-    if result.unavailable:
-        partitions = ", ".join(map(str, result.unavailable))
-        yield f"partitions {partitions} do not answer, and may have newer records of the key"
-    for partition, record in result.unreadable:
-        yield f"{topic}-{partition}@{record.offset} may have the key: {record.problem}"
-    if result.schema_problem:
-        yield f"keys with a schema were not compared: {result.schema_problem}"
+@app.command("erase")
+def topic_erase(
+    topic: Topic,
+    key: Annotated[str, typer.Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
+    is_base64: Annotated[bool, typer.Option("--base64", help="The key is given as its bytes in base64.")] = False,
+    check: Annotated[bool, typer.Option("--check", help="End with 7 while values of the key can be read.")] = False,
+    yes: Yes = False,
+    registry: RegistryOption = None,
+    bootstrap: Bootstrap = LOCAL,
+    output: OutputOption = None,
+    timeout: Timeout = 10.0,
+) -> None:
+    """Write a tombstone to each partition of a compacted topic that has a key. Without `--yes`, only show the plan.
+
+    Exit code 3: the topic has no such key. Exit code 8: some records, or the table, could not be searched.
+
+    Example: `sprawl-admin topic erase customers --key c77 --yes`
+    """
+    from sprawl.operations.key_erasure import erase_key  # `topic --help` imports this module
+
+    if check and yes:
+        fail("Choose one of --check and --yes.", USAGE)
+    with wrong_usage(ValueError):
+        wanted = bytes_of_json({"base64": key}) if is_base64 else bytes_of(key)
+    settings = registry_for(registry, bootstrap)
+
+    async def work(session: Session) -> KeyErasure:
+        reader = reader_of(topic, await schemas_for(settings, session, timeout))
+        return await erase_key(session, reader, wanted, execute=yes)
+
+    erasure = run(target(bootstrap, timeout), work)
+    if erasure.copies or not for_people(output):
+        show_rows(erasure.copies, output, columns=_copy_cells)
+    for warning in (*erasure.gaps, *erasure.notes):
+        typer.echo(f"Warning: {warning}.", err=True)
+    if check:
+        verdict, code = _CHECKED[erasure.readable]
+        typer.echo(verdict, err=True)
+        raise typer.Exit(code)
+    if erasure.gaps:
+        fail("the key may have further records: repeat the command later.", PARTIAL)
+    if not erasure.copies:
+        fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
+    done = "the tombstones are written; --check tells when compaction has removed the values"
+    typer.echo(done if yes else "nothing was changed; --yes does it", err=True)
+
+
+def _copy_cells(copy: KeyCopy) -> Cells:
+    records = "not searched" if copy.records is None else copy.records
+    gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
+    return {**all_cells(copy), "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
 
 
 def _hint(key: str) -> str:

@@ -23,6 +23,7 @@ from sprawl.contract.records import ProducedRange
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.errors import PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.json_records import JsonRecords
+from sprawl.operations.moved_keys import find_elsewhere, tombstone_for
 from sprawl.operations.record_lines import (
     Content,
     InputFormat,
@@ -41,6 +42,8 @@ from sprawl.operations.record_schemas import RecordSchemas, encoded
 from sprawl.operations.record_writing import NoPartitionError, Writer, Written
 from sprawl.operations.table_records import TableRecords
 from sprawl.operations.topic_registry import schemas_of
+from sprawl.reading.budget import ANY_SIZE
+from sprawl.reading.reader import RecordReader
 from sprawl.reading.record_fields import FieldsOfRecord
 from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.framing import Header, RecordPart, SchemaName
@@ -69,6 +72,8 @@ Separator = Annotated[
 ]
 _PROBLEMS: Final = 5
 """Reasons that `topic consume` tells beside the records. JSON lines have all."""
+_CHECKED_KEYS: Final = 3
+"""A producer with another partitioner disagrees about most keys, so a few tell."""
 _RETENTION: Final = ("retention.ms", "cleanup.policy", "message.timestamp.type")
 
 
@@ -159,6 +164,10 @@ def topic_produce(
         batches = _input(single, _source(shape, separator, fields), defaults, tally)
         if may_have_schemas:
             batches = _with_retention_warning(session, topic, encoded(topic, batches, schemas, chosen))
+        readable = await schemas_for(registry_settings, session, timeout) if tombstone else schemas
+        batches = _minding_partitions(
+            session, reader_of(topic, readable), batches, may_add=tombstone and partition is None
+        )
         await _write_all(Writer(session, topic, Codec[compression.upper()]), batches, tally)
 
     try:
@@ -248,6 +257,30 @@ async def _with_retention_warning(
                         f"records are older than retention.ms of {topic}, so the broker may delete them within "
                         f"minutes. To keep them: sprawl-admin config alter topic {topic} --set retention.ms=-1"
                     )
+            yield batch
+
+
+def reader_of(topic: str, schemas: RecordSchemas | None) -> RecordReader:
+    return RecordReader(topic, mask=None, quota=None, largest=ANY_SIZE) if schemas is None else schemas.reader(topic)
+
+
+async def _minding_partitions(
+    session: Session, reader: RecordReader, batches: AsyncGenerator[list[RecordLine], None], *, may_add: bool
+) -> AsyncGenerator[list[RecordLine], None]:
+    """Warns if other partitions have one of the first keys. `may_add`: the one tombstone goes to those."""
+    checks_left = _CHECKED_KEYS
+    async with aclosing(batches):
+        async for batch in batches:
+            for line in [line for line in batch if line.key is not None][:checks_left]:
+                checks_left -= 1
+                elsewhere = await find_elsewhere(session, reader, line, is_thorough=may_add)
+                if may_add:
+                    others = [tombstone_for(form, line.headers) for form in elsewhere.forms]
+                    batch[:] = others if elsewhere.is_only_there else [line, *others]
+                if warning := elsewhere.warning(has_tombstones=may_add):
+                    _warn(warning)
+                    checks_left = 0
+                    break
             yield batch
 
 
