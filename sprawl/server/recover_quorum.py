@@ -115,6 +115,8 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
     if plan.bucket is not None:
         taken = sum(part.from_bucket for part in plan.partitions)
         yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this machine"
+    elif plan.obstacles:
+        yield "Bucket: not read. Tiered and diskless topics may lack any record that has moved there since that time."
     for obstacle in plan.obstacles:
         yield f"Warning: {obstacle}"
     yield (

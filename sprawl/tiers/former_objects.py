@@ -14,7 +14,7 @@ import json
 import logging
 from asyncio.tasks import sleep
 from collections import defaultdict
-from collections.abc import Callable, Collection, Container, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Final
 from uuid import UUID
 
@@ -34,6 +34,8 @@ _INHERITED: Final = "recoveries/{}/inherited.json"
 _RELEASED: Final = "recoveries/{}/released"
 _LOOK_SECONDS: Final = 10.0
 _LOOKS_PER_LIST: Final = 360
+IsUsed = Callable[[UUID, int, str], bool]
+"""Takes topic, partition and id of a segment."""
 
 
 async def note_inherited(store: ObjectStore, recovery_id: str, ids: Iterable[str]) -> None:
@@ -79,38 +81,42 @@ class FormerObjects:
             former -= await self._inherited_by(recovery_id)
         return frozenset() if not former or await self._is_released(recovery_id) else former
 
-    async def kept_of(self, objects: Iterable[ListedObject], used: Container[str] = ()) -> list[ListedObject]:
-        """Leaves out the segments and journals that are `used`. Raises `StoreError`."""
-        ids = {listed: id_ for listed in objects if (id_ := _id_in(listed.key)) is not None and id_ not in used}
+    async def kept_of(self, objects: Iterable[ListedObject]) -> list[ListedObject]:
+        """Raises `StoreError`."""
+        ids = {listed: id_ for listed in objects if (id_ := _id_in(listed.key)) is not None}
         kept = await self.kept(set(ids.values()))
         return [listed for listed, id_ in ids.items() if id_ in kept]
 
-    async def summary(self, names: Mapping[UUID, str], used: Container[str]) -> list[KeptObjects]:
+    async def summary(self, names: Mapping[UUID, str], is_used: IsUsed) -> list[KeptObjects]:
         """Lists the bucket. `names`: of the known topics. Raises `StoreError`."""
         sizes = defaultdict[tuple[str, str], list[int]](list)
         for root in () if await self._is_released(self.recovery_id()) else (segments.ROOT, journals.ROOT):
             page = await self.store.list(root)
             while True:
-                for listed in await self.kept_of(page.objects, used):
+                for listed in await self.kept_of(page.objects):
+                    if (segment := segments.parse_object_name(listed.key)) is not None and is_used(*segment):
+                        continue
                     sizes[listed.key.rpartition("/")[0] + "/", _content_of(listed.key, names)].append(listed.size)
                 if page.after is None:
                     break
                 page = await self.store.list(root, after=page.after)
         return [KeptObjects(prefix, content, len(of), sum(of)) for (prefix, content), of in sizes.items()]
 
-    async def watch(self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]]) -> None:
+    async def watch(
+        self, is_controller: Callable[[], bool], names: Callable[[], Mapping[UUID, str]], is_used: IsUsed
+    ) -> None:
         """Keeps `listed` up to date on the controller, for the doctor. Ends with the node."""
         looks = 0
         while True:
+            await sleep(_LOOK_SECONDS)
             try:
                 if not is_controller() or (self.listed and await self._is_released(self.recovery_id())):
                     self.listed, looks = [], -1
                 elif looks % _LOOKS_PER_LIST == 0:
-                    self.listed = await self.summary(names(), ())
+                    self.listed = await self.summary(names(), is_used)
                 looks += 1
             except StoreError as problem:
                 log.warning("objects of the former cluster not listed, retrying: %s", problem)
-            await sleep(_LOOK_SECONDS)
 
     async def _inherited_by(self, recovery_id: str) -> frozenset[str]:
         """A recovery that could not read the bucket has taken over nothing."""

@@ -272,7 +272,7 @@ class TierService:
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 for former in self.former.values():
-                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names))
+                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, self._uses))
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
                 if self._cache is not None:
@@ -370,6 +370,9 @@ class TierService:
             store, self._store, self._identity.cluster_id, lambda: last_recovery_id(self._quorum.image)
         )
         return self.former.setdefault(store.url, former)
+
+    def _uses(self, topic_id: UUID, partition: int, segment_id: str) -> bool:
+        return self.catalogs[topic_id, partition].get(segment_id) is not None
 
     def _topic_names(self) -> dict[UUID, str]:
         return {topic.id: name for name, topic in self._quorum.image.topics.items()}

@@ -115,7 +115,9 @@ async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[K
     backup = await read_backup(store)
     former = await _former_objects(store, backup)
     used = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
-    kept = await former.summary({topic.id: topic.name for topic in backup.cluster.topics}, used)
+    kept = await former.summary(
+        {topic.id: topic.name for topic in backup.cluster.topics}, lambda _, __, id_: id_ in used
+    )
     if execute and former.recovery_id():
         await release(store, former.recovery_id())
     return kept

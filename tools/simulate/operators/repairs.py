@@ -33,6 +33,8 @@ from tools.simulated_runtime.tripwire import Tripwire
 
 T = TypeVar("T")
 _CLOCKS_DIFFER: Final = 1.0
+_CHANGES: Final = 400
+"""About the number of changes that a repair makes to its disk."""
 
 
 def repair_story(rng: random.Random) -> OperatorStory:
@@ -40,12 +42,15 @@ def repair_story(rng: random.Random) -> OperatorStory:
     first: Step = rng.choice([recover, recover, recover, recover_two, *[restore_all] * 3 * tiered])
     later: list[Sequence[Step]] = [(), (), (replace_machines, recover), *[(restore_all,)] * tiered]
     if first is recover:
-        later += [(lost_machines_return,), (recover_again,)]
+        later += [(lost_machines_return,), (recover_again,)] * 2
+    nodes = 4 if first is recover_two else rng.choice([1, 3, 3]) if first is restore_all else 3
+    replicas = min(nodes, rng.choice([1, 2, 3, 3, 3]))
     return OperatorStory(
         (first, *rng.choice(later)),
-        nodes=4 if first is recover_two else rng.choice([1, 3]) if first is restore_all else 3,
-        replicas=1 if first is restore_all else rng.choice([2, 3, 3]),
-        min_isr=1 if first is restore_all else rng.choice([1, 2]),
+        nodes=nodes,
+        replicas=replicas,
+        min_isr=min(replicas, rng.choice([1, 2])),
+        fault_pause=rng.choice([3.0, 6.0, 15.0]),
         tiered=tiered,
         diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
         second_region=tiered and rng.random() < 0.3,
@@ -94,21 +99,24 @@ async def recover_two(world: OperatorWorld) -> None:
             await _resume(world, survivors, promise)
         return
     world.done["recovery on both"] += 1
-    await _recover_on(world, first, [second.node_id] * world.rng.randrange(2))
-    promise = await _recover_on(world, second)
-    await _start_unseen(world, [second], lambda: second.ready)
-    await _start_unseen(world, [first], lambda: first.ready or first.is_given_up)
-    if first.ready:
-        raise HistoryError("the nodes of two recoveries both serve clients")
-    world.take_out(first)
-    await _resume(world, [second], promise)
+    promises = {member.node_id: await _recover_on(world, member) for member in survivors}
+    if world.rng.random() < 0.5:
+        await _start_unseen(world, [first], lambda: first.ready)
+    await _start_unseen(world, survivors, lambda: all(member.ready or member.is_given_up for member in survivors))
+    await asyncio.sleep(1)
+    if first.is_given_up == second.is_given_up:
+        raise HistoryError("the nodes of two recoveries both serve clients, or both stop")
+    winner, loser = sorted(survivors, key=lambda member: member.is_given_up)
+    world.take_out(loser)
+    await _resume(world, [winner], promises[winner.node_id])
 
 
 async def _start_unseen(world: OperatorWorld, members: Sequence[SimulatedMember], done: Callable[[], bool]) -> None:
     """Starts nodes that no client reaches yet."""
     async with world.calm:
         for member in members:
-            member.restart()
+            if not member.up:
+                member.restart()
         await world.until("the survivors serve or refuse to", done)
 
 
@@ -148,8 +156,12 @@ async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
     member.held = True
     if member.ready and world.rng.random() < 0.25:
         await member.stop()
-    world.take_out(member)
-    await asyncio.sleep(world.rng.uniform(3, 14))
+    if world.rng.random() < 0.35:  # it runs on, and reaches the clients, the bucket, and perhaps one other node
+        others = [name for name in world.names if name != member.name]
+        world.simulation.links.split([member.name], world.rng.sample(others, len(others) - world.rng.randrange(2)))
+    else:
+        world.take_out(member)
+    await asyncio.sleep(world.rng.uniform(1, 16))
     if world.rng.random() < 0.35 and ValuePlace("late", 0) not in world.places:
         with suppress(TimeoutError):
             async with asyncio.timeout(12):
@@ -169,6 +181,7 @@ async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMem
     world.names[:] = [next(member.name for member in world.cluster.members.values() if member not in survivors)]
     await world.pause_billing()
     await asyncio.sleep(world.rng.uniform(1, 3))
+    world.simulation.links.heal()
     world.judge.note_buckets()
 
 
@@ -201,24 +214,30 @@ async def _recover_on(world: OperatorWorld, member: SimulatedMember, kept: Colle
 
         return await _run_on(member, command, cut_at)
 
-    in_bucket = await _ends_in_bucket(world)
-    try:
-        plan = await run(execute=False)
-    except RecoveryRefusedError:
-        accept_loss, in_bucket = True, {}
-        plan = await run(execute=False)
-    assert plan is not None, "a majority is lost"
-    if world.rng.random() < 0.4:
-        world.done["interrupted repair"] += 1
-        with suppress(NodeDownError):
-            await run(execute=True, cut_at=world.rng.randrange(250))
-    await run(execute=True)
+    async with world.calm:
+        in_bucket = await _ends_in_bucket(world)
+        try:
+            plan = await run(execute=False)
+        except RecoveryRefusedError:
+            accept_loss = True
+            plan = await run(execute=False)
+        assert plan is not None, "a majority is lost"
+        if accept_loss:  # for the topics that the plan lacks, and for those of kept nodes
+            in_bucket = {
+                place: end for place, end in in_bucket.items() if place.topic in plan.image.topics and not kept
+            }
+        for _ in range(world.rng.choice([0, 0, 1, 2])):
+            world.done["interrupted repair"] += 1
+            with suppress(NodeDownError):
+                await run(execute=True, cut_at=world.rng.randrange(_CHANGES))
+                world.done["DEBUG not cut"] += 1
+        await run(execute=True)
     world.done["recovery with --accept-loss" if accept_loss else "recovery"] += 1
     return _promise_of_recovery(world, plan, in_bucket)
 
 
 async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
-    """Returns the ends that a restore would have. A recovery without --accept-loss must reach them."""
+    """Returns the ends that a restore would have. A recovery must reach them."""
     if not world.story.tiered:
         return {}
     report = await _restore_plan(world)
@@ -272,6 +291,12 @@ async def restore_all(world: OperatorWorld) -> None:
     """Loses all disks, and restores the cluster on a new machine."""
     await asyncio.sleep(world.rng.uniform(0, 8))
     await _lose_all_but(world, ())
+    async with world.calm:
+        member, plan = await _restore_on_new_machine(world)
+    await _resume(world, [member], _promise_of_restore(world, plan))
+
+
+async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember, RestoreReport]:
     plan = await _restore_plan(world)
     member = world.cluster.join()
     member.held = True
@@ -291,14 +316,15 @@ async def restore_all(world: OperatorWorld) -> None:
     if world.rng.random() < 0.4:
         world.done["interrupted repair"] += 1
         with suppress(NodeDownError, StoreError):
-            await run(world.rng.randrange(600))
+            await run(world.rng.randrange(_CHANGES))
+            world.done["DEBUG restore not cut"] += 1
     report = await run()
     if report.damages:
         raise HistoryError(f"the bucket lacks records: {report.damages}")
     assert report.new_cluster_id is not None, "it was carried out"
     world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))
     world.done["restore"] += 1
-    await _resume(world, [member], _promise_of_restore(world, plan))
+    return member, plan
 
 
 def _promise_of_restore(world: OperatorWorld, report: RestoreReport) -> PlanPromise:

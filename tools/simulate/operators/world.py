@@ -40,7 +40,9 @@ _SETTINGS: Final = {
 }
 _SWEEPS_SECONDS: Final = 34.0
 """Time from a node's start until all its sweeps have run: twice the grace time, and the wait for the tier's topic."""
-_FAULTS: Final = tuple(map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "isolation")))
+_FAULTS: Final = tuple(
+    map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "store-bad", "isolation"))
+)
 _FAULTS_OF_SEVERAL: Final = (FaultKind.ONE_WAY, FaultKind.SPLIT, FaultKind.BLACKOUT)
 _LONGEST_FAULT: Final = 5.0
 
@@ -115,7 +117,7 @@ class OperatorWorld:
         async with self._tasks:
             await self._begin()
             for step in self.story.steps:
-                await asyncio.sleep(self.rng.uniform(2, 10))
+                await asyncio.sleep(self.rng.uniform(0, self.rng.choice([1, 10, 20]) if self.done else 12))
                 await step(self)
             async with self.calm:
                 await asyncio.sleep(4)
@@ -138,7 +140,7 @@ class OperatorWorld:
         self._spawn(ORDERS, self.applications.bill())
         self._spawn(LEDGER, self.applications.book(self.rng.choice([1, 2])))
         self._spawn("schemas", self.applications.register())
-        await asyncio.sleep(3)
+        await asyncio.sleep(4)
         self._spawn("faults", self._disturb(random.Random(self.rng.random())))
 
     def _spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
@@ -155,6 +157,8 @@ class OperatorWorld:
     async def create(self, topic: str, replicas: int) -> None:
         story, partitions = self.story, 2 if topic == LEDGER else 1
         settings = TOPIC_SETTINGS if story.tiered and topic != NOTES else {}
+        if settings and self.rng.random() < 0.3:  # many segments, which are joined and deleted
+            settings = {**settings, "segment.ms": "1000"}
         if topic in story.diskless:
             settings, replicas = DISKLESS_TOPIC_SETTINGS, 1
         links = self.applications.links()
