@@ -9,20 +9,24 @@ from contextlib import closing, suppress
 
 import pytest
 
+from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, establish, open_kept_twice
 from sprawl.controller.survivors import PartitionFate, given_up_directories
 from sprawl.controller.wanted_replicas import all_wanted
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.recoveries import last_recovery_id
 from sprawl.objects.opening import open_store
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
+from sprawl.server.recovery.bucket import former_backup
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
+from sprawl.tiers.verify_bucket import release_former_objects
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
-from tools.simulate.tier import TOPIC_SETTINGS, SimulatedTier
+from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulated_runtime import NodeDownError, Simulation
 from tools.simulated_runtime.tripwire import Tripwire
 
@@ -253,6 +257,98 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
             assert records == [(offset, offset) for offset in range(part.end_offset)]
 
     tell(story, tiered=True)
+
+
+@pytest.mark.parametrize("settings", [TOPIC_SETTINGS, DISKLESS_TOPIC_SETTINGS], ids=["tiered", "diskless"])
+def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its_release(
+    settings: dict[str, str],
+) -> None:
+    async def story(disaster: Disaster) -> None:
+        tier, runtime, seen = disaster.cluster.tier, disaster.world.driver.runtime, Seen()
+        assert tier is not None
+        await disaster.begin(settings=dict(TOPIC_SETTINGS))
+        await disaster.stop_producers()
+        await asyncio.sleep(5)
+        disaster.survivor.kill()
+        disaster.names.remove("n1")
+        await create(disaster.links, partitions=1, replicas=1, min_isr=1, topic="late", settings=settings)
+        producer = SimulatedProducer(runtime, disaster.names, 0, seen, topic="late", pause=0.5)
+        disaster.producers = [asyncio.create_task(producer.run())]
+        await until(lambda: len(seen.acknowledged) > 25)
+        await disaster.stop_producers()
+        disaster.lose_all_but(disaster.survivor)
+        tier.go_away()
+        with pytest.raises(RecoveryRefusedError, match="the bucket cannot be read"):
+            await disaster.command()
+        tier.come_back()
+        with pytest.raises(RecoveryRefusedError, match=r"created, changed or deleted later: late.*cluster restore"):
+            await disaster.command()
+        store = await tier.open("", runtime)
+
+        async def restorable(cluster: str) -> list[int]:
+            request = RestoreRequest("/new", 1, (), cluster, accept_loss=False, execute=False)
+            return [
+                row.next_offset for row in (await restore(store, runtime, request)).partitions if row.topic == "late"
+            ]
+
+        before = await restorable("")
+        await disaster.command(accept_loss=True)
+        await disaster.restart(disaster.survivor)
+        await asyncio.sleep(60)
+        assert await restorable(former_backup(last_recovery_id(disaster.image))) == before > [0]
+        (former,) = disaster.survivor.node.services.tiers.service.former.values()
+        kept = await release_former_objects(store, execute=True)
+        assert former.listed == kept
+        (unknown,) = (row.prefix for row in kept if "unknown topic" in row.content)
+        await until(lambda: not former.listed and not any(name.startswith(unknown) for name in tier.bucket.names()))
+        await disaster.check_records()
+
+    tell(story, tiered=True)
+
+
+def test_plan_tells_the_last_contact_of_an_idle_survivor_and_the_logs_that_it_had_not_synced() -> None:
+    async def story(disaster: Disaster) -> None:
+        await disaster.begin(settings={"sprawl.durability": "disk"})
+        await disaster.stop_producers()
+        await asyncio.sleep(30)
+        disaster.survivor.kill()
+        killed_ms = disaster.survivor.machine.clock.wall_ms()
+        await asyncio.sleep(20)
+        disaster.lose_all_but(disaster.survivor)
+        disk = disaster.survivor.machine.disk.copy()
+        plan = await disaster.command()
+        assert plan is not None
+        assert killed_ms - 8000 < plan.heard_ms <= killed_ms
+        assert not plan.with_fate(PartitionFate.MAY_LACK_RECORDS)
+        disaster.survivor.crash()
+        disaster.survivor.machine.disk = disk
+        plan = await disaster.command()
+        assert plan is not None
+        assert sum(part.topic.name == TOPIC for part in plan.with_fate(PartitionFate.MAY_LACK_RECORDS)) == PARTITIONS
+
+    tell(story)
+
+
+def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
+    async def story(disaster: Disaster) -> None:
+        await disaster.begin()
+        await disaster.stop_producers()
+        disaster.survivor.kill()
+        unknown = disaster.cluster.join()
+        await disaster.restart(unknown)
+        await until(lambda: quorum_of(unknown).image.brokers[1].fenced)
+        voters = quorum_of(disaster.survivor).voters.ids
+        (kept,) = (disaster.members[node] for node in (2, 3, 4) if node not in voters)
+        disaster.lose_all_but(disaster.survivor)
+        await disaster.command(kept=[kept.node_id])
+        await disaster.restart(disaster.survivor)
+        kept.restart()
+        unknown.restart()
+        await until(lambda: kept.endings and unknown.endings)
+        assert "this node stayed longer in the cluster" in kept.endings[0]
+        assert "node 1 has given up this node" in unknown.endings[0]
+
+    tell(story, nodes=4)
 
 
 def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:

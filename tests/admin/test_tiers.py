@@ -13,7 +13,8 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.groups.records import GroupRecord, OffsetRecord, decode
+from sprawl.groups.offsets import CommittedOffset
+from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
 from sprawl.objects.probe import MARKER, read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
@@ -25,6 +26,7 @@ from sprawl.tiers.backup import (
     BACKUP,
     ClusterBody,
     Completeness,
+    GroupsBody,
     LogExtent,
     NoBackup,
     NodeBody,
@@ -32,6 +34,7 @@ from sprawl.tiers.backup import (
     TierBody,
     section_key,
 )
+from sprawl.tiers.backup_history import HISTORY, SectionHistory, values_in
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.segments import LOG, MANIFEST
 from sprawl.tiers.verify import read_through
@@ -357,3 +360,52 @@ def test_restore_names_the_file_of_the_new_secret(place: Place) -> None:
     secret = place.path.parent / "data" / "cluster.secret"
     assert f"new secret is in {secret}, and counts unless --secret-file" in restore(place, "--yes")[2]
     assert secret.exists()
+
+
+def test_objects_that_a_restore_does_not_use_are_no_orphans_until_their_release(place: Place) -> None:
+    place.put(f"topics/{KEY[0]}/0/00000000000000000050-late.log", b"xyz")
+    assert restore(place, "--yes")[0] == 0
+    kept = [{"prefix": f"topics/{KEY[0]}/0/", "content": "orders-0", "objects": 1, "bytes": 3}]
+    assert ask("tier", "release", "--from", place.url)[:2] == (0, kept)
+    assert verify(place)[1]["findings"] == []
+    assert ask("tier", "release", "--from", place.url, "--yes")[:2] == (0, kept)
+    assert [finding["trouble"] for finding in verify(place)[1]["findings"]] == ["orphaned"]
+    assert ask("tier", "release", "--from", place.url)[:2] == (0, [])
+
+
+def test_backup_without_a_history_names_the_groups_that_may_skip_work(place: Place) -> None:
+    _, report, _ = restore(place)
+    assert (report["moment"], report["groups_that_may_skip"]) == (None, ["audit", "billing"])
+
+
+@pytest.mark.parametrize(
+    ("offsets", "restored"),
+    [((3, 8, 15), 8), ((None, None, 15), 0), ((3, 8, 2, 15), 2), ((3, 15, 15), 15)],
+    ids=["working", "new group", "seek", "idle"],
+)
+def test_groups_return_to_the_last_time_with_complete_logs(
+    place: Place, offsets: tuple[int | None, ...], restored: int
+) -> None:
+    def put(name: str, bodies: list[dict[str, Any]]) -> None:
+        history = SectionHistory()
+        for minute, body in enumerate(bodies, 1):
+            history = history.then(minute * 60_000, values_in(name, body), bool)
+        section = Section(name, CLUSTER, 3, history.time_ms, bodies[-1] | {HISTORY: history.encoded})
+        place.put(section_key(CLUSTER, name), section.pack())
+
+    def groups(offset: int | None) -> dict[str, Any]:
+        key, value = encode(
+            OffsetRecord("audit", "orders", 0, None if offset is None else CommittedOffset(offset, 1, "", 1))
+        )
+        return GroupsBody(() if value is None else ((key, value),)).to_json()
+
+    put("node-1", [NodeBody((LogExtent(KEY, 2, 0, end),)).to_json() for end in (10, 20, 25)])
+    put("groups-1", list(map(groups, offsets)))
+    _, report, said = restore(place)
+    is_rewound = restored < 15
+    assert (report["moment"], report["moment_set_by"]) == ("1970-01-01T00:02:00+00:00", "orders-0")
+    assert [commit["restored"] for commit in report["commits_rewound"]] == [restored] * is_rewound
+    assert (f"group audit reads {15 - restored} offsets again" in said) is is_rewound
+    assert report["groups_that_may_skip"] == []
+    _, report, _ = restore(place, "--newest-offsets")
+    assert (report["commits_rewound"], report["groups_that_may_skip"]) == ([], ["audit"] * is_rewound)

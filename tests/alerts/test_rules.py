@@ -14,6 +14,7 @@ from sprawl.alerts.tiers import TierLagging
 from sprawl.contract.alerts import ALERTS
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.link_findings import FindingKind, LinkFinding
+from sprawl.contract.tiers import KeptObjects
 from sprawl.contract.verdicts import VerdictKind
 from tests.alerts.staged import alert_of, holding, node_with, verdict_of
 from tests.api.asked import asked
@@ -45,6 +46,10 @@ def size(nodes, advised):
     }
 
 
+def kept(*rows):
+    return {"services.tiers.service.former": {"s3://bucket": SimpleNamespace(listed=rows)}}
+
+
 LEADERLESS = {"cluster.leaderless()": [SimpleNamespace(replicas=(3,))] * 2, "cluster.lost()": (3, 4)}
 STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the source")}}
 
@@ -59,6 +64,8 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("TooFewReplicas", {"cluster.too_few_replicas()": {"orders": (3, 2)}}, {"orders": 3}),
         ("TransactionLate", {"transactions.late()": {("orders", 0): 1500.0}}, {"orders/0": 1500}),
         ("BrokerLost", {"cluster.lost()": (3,)}, {"broker 3": 3}),
+        ("FormerObjectsKept", kept(KeptObjects("topics/7/0/", "orders-0", 2, 900)), {"node": 2}),
+        ("FormerObjectsKept", kept(), {}),
         ("QuorumAtRisk", quorum(1, 0), {}),
         ("QuorumAtRisk", quorum(3, 1), {}),
         ("QuorumAtRisk", quorum(3, None), {}),

@@ -4,26 +4,37 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any, cast
+from typing import Any
 from uuid import UUID
 
 import pytest
 
+from sprawl.metadata.delta import apply
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.records import TopicRecord
+from sprawl.metadata.recoveries import ClusterRecovery
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.table_deletions import TableDeletions
 
 ORDERS = UUID(int=7)
 
 
-def image(offset: int, *topics: UUID, cluster: str = "one") -> Any:
-    return cast(Any, SimpleNamespace(cluster_id=cluster, offset=offset, topics_by_id=dict.fromkeys(topics)))
+def image(offset: int, *topics: UUID, cluster: str = "one", recovered: bool = False) -> MetadataImage:
+    records = [TopicRecord(name=topic.hex, topic_id=topic) for topic in topics]
+    recovery = ClusterRecovery("ab", 0, 1).records(0) if recovered else []
+    return apply(MetadataImage(cluster), [*records, *recovery], offset=offset, epoch=1)
 
 
 @pytest.mark.parametrize(
     ("then", "is_deleted"),
-    [(image(10), True), (image(10, ORDERS), False), (image(8), False), (image(10, cluster="other"), False)],
-    ids=["topic is gone", "topic is there", "older metadata", "another cluster"],
+    [
+        (image(10), True),
+        (image(10, ORDERS), False),
+        (image(8), False),
+        (image(10, cluster="other"), False),
+        (image(10, recovered=True), False),
+    ],
+    ids=["topic is gone", "topic is there", "older metadata", "another cluster", "lost in a recovery"],
 )
 async def test_a_restarted_node_deletes_tables_of_deleted_topics(tmp_path: Path, then: Any, is_deleted: bool) -> None:
     runtime, deleted = RealRuntime(), asyncio.Queue[str]()

@@ -33,7 +33,8 @@ from tools.simulated_runtime.tripwire import Tripwire
 
 T = TypeVar("T")
 _CLOCKS_DIFFER: Final = 1.0
-_CHANGES: Final = 400
+_RECOVERY_CHANGES: Final = 170
+_RESTORE_CHANGES: Final = 350
 """About the number of changes that a repair makes to its disk."""
 
 
@@ -229,8 +230,7 @@ async def _recover_on(world: OperatorWorld, member: SimulatedMember, kept: Colle
         for _ in range(world.rng.choice([0, 0, 1, 2])):
             world.done["interrupted repair"] += 1
             with suppress(NodeDownError):
-                await run(execute=True, cut_at=world.rng.randrange(_CHANGES))
-                world.done["DEBUG not cut"] += 1
+                await run(execute=True, cut_at=world.rng.randrange(_RECOVERY_CHANGES))
         await run(execute=True)
     world.done["recovery with --accept-loss" if accept_loss else "recovery"] += 1
     return _promise_of_recovery(world, plan, in_bucket)
@@ -316,8 +316,7 @@ async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember
     if world.rng.random() < 0.4:
         world.done["interrupted repair"] += 1
         with suppress(NodeDownError, StoreError):
-            await run(world.rng.randrange(_CHANGES))
-            world.done["DEBUG restore not cut"] += 1
+            await run(world.rng.randrange(_RESTORE_CHANGES))
     report = await run()
     if report.damages:
         raise HistoryError(f"the bucket lacks records: {report.damages}")
