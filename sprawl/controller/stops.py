@@ -119,7 +119,8 @@ class ReplicaCensus:
     def _add(self, move: Move, in_sync: frozenset[int], needed: int) -> None:
         holders, target = self._hosts_among(in_sync), self._hosts_among(move.target)
         if len(target) > len(self._hosts_among(move.original)):
-            if len(holders) == 1:
+            # A host that is down uses up the disruption budget by itself, and its survivors must stay available.
+            if len(holders) == 1 and self.active.issuperset(move.original):
                 self.only_copies.update(holders)
             if len(target) > 2:  # a stop must not leave one copy again, although writes would go on
                 needed = max(needed, 2)

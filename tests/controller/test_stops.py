@@ -84,6 +84,7 @@ CASES = {
         [1, 2],
         [],
     ),
+    "a growing partition has lost a pod": (judge(census(partition((2, 3), (2,)), wanted=3, down=[3, 13])), [1, 2], [3]),
     "the last pod has the only copy": (judge(census(partition((3,), (3,)), wanted=3)), [3], [2]),
     "each pod has an only copy": (
         judge(census(*(partition((pod,), (pod,)) for pod in PODS), wanted=3)),
