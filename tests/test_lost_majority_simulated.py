@@ -24,9 +24,11 @@ from sprawl.server.recovery.bucket import former_backup
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from sprawl.tiers.verify_bucket import release_former_objects
+from sprawl_protocol import messages
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
+from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed
 from tools.simulated_runtime import NodeDownError, Simulation
 from tools.simulated_runtime.tripwire import Tripwire
 
@@ -349,6 +351,62 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
         assert "node 1 has given up this node" in unknown.endings[0]
 
     tell(story, nodes=4)
+
+
+def test_transaction_that_only_the_bucket_knows_is_aborted_and_former_producers_are_fenced() -> None:
+    async def story(disaster: Disaster) -> None:
+        async def writer(name: str, value: bytes) -> TransactionWriter:
+            made = TransactionWriter(disaster.world.driver.runtime, disaster.names, name, topic="ledger")
+            await made.start()
+            await made.write(0, value)
+            return made
+
+        await disaster.begin()
+        await disaster.stop_producers()
+        await create(
+            disaster.links, partitions=1, replicas=1, min_isr=1, topic="ledger", settings=DISKLESS_TOPIC_SETTINGS
+        )
+        known = await writer("known", b"open")
+        await asyncio.sleep(3)
+        disaster.survivor.kill()
+        unknown = await writer("unknown", b"open too")
+        disaster.lose_all_but(disaster.survivor)
+        await disaster.command()
+        await disaster.restart(disaster.survivor)
+        for former in (known, unknown):
+            with pytest.raises(TransactionError, match="INVALID_PRODUCER_ID_MAPPING"):
+                await former.end(commit=True)
+        await (await writer("new", b"new")).end(commit=True)
+        async with asyncio.timeout(20):
+            assert await read_committed(disaster.links, 0, until=b"new", topic="ledger") == [b"new"]
+
+    tell(story, tiered=True)
+
+
+def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
+    async def story(disaster: Disaster) -> None:
+        await disaster.begin(settings={**TOPIC_SETTINGS, "retention.ms": "30000"})
+        await disaster.stop_producers()
+        await asyncio.sleep(5)
+        disaster.survivor.kill()
+        await asyncio.sleep(6)
+        longer = messages.IncrementalAlterConfigsRequestAlterableConfig(name="retention.ms", value="-1")
+        resource = messages.IncrementalAlterConfigsRequestAlterConfigsResource(
+            resource_type=2, resource_name=TOPIC, configs=[longer]
+        )
+        request = messages.IncrementalAlterConfigsRequest(resources=[resource])
+        await (await disaster.links.any()).request(request, expect=messages.IncrementalAlterConfigsResponse)
+        await asyncio.sleep(25)
+        disaster.lose_all_but(disaster.survivor)
+        bucket = disaster.cluster.tier.bucket
+        before = {name for name in bucket.names() if name.startswith("topics/")}
+        assert (await disaster.command(accept_loss=True)).obstacles
+        await disaster.restart(disaster.survivor)
+        counters = disaster.survivor.node.services.tiers.service.counters
+        await until(lambda: counters.deleted_segments >= PARTITIONS)
+        assert before <= set(bucket.names())
+
+    tell(story, tiered=True)
 
 
 def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:

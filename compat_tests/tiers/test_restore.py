@@ -70,7 +70,8 @@ def test_a_cluster_is_built_again_from_its_bucket(lost: Server, tier_url: str, t
     lost.process.wait(60)
     shutil.rmtree(lost.data_directory)
 
-    code, done, said = restore(tier_url, target, "--yes")
+    assert [commit["restored"] for commit in planned["commits_rewound"]] == [0, 0], "it committed after lost records"
+    code, done, said = restore(tier_url, target, "--yes", "--newest-offsets")
     assert code == 0, said
     assert done["new_cluster_id"] not in (None, done["cluster_id"])
     assert done["partitions"] == planned["partitions"]

@@ -142,7 +142,7 @@ def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Re
     kept = sent[: _end(promoted)]
     with broker(tmp_path / "east-1", east, None) as second:
         assert read(second.bootstrap, "orders", 0, len(kept)) == list(enumerate(kept))
-        assert committed_by(second.bootstrap, "billing", [("orders", 0)]) == [120]
+        assert committed_by(second.bootstrap, "billing", [("orders", 0)]) == [0], "it committed after lost records"
         kept += produce(second.bootstrap, "orders", 0)
 
     west.come_back()

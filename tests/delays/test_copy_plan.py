@@ -54,6 +54,7 @@ def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, compacted: bool
 def test_progress_as_text() -> None:
     progress = CopyProgress(3, 17, DuePlace(1_790_000_000_000, 12), 2, 9)
     assert CopyProgress.parse(3, str(progress)) == progress
+    assert CopyProgress.parse(3, "") == CopyProgress(3, 3), "a restore has rewound it"
 
 
 def test_records_behind_a_lost_end_of_the_log_are_new() -> None:

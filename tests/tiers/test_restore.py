@@ -11,7 +11,7 @@ from sprawl.diskless.tails import LeftRecords
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, ClusterBody, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.catalog import Catalog
-from sprawl.tiers.restore import UNKNOWN, Loss, RestoredPartition, leave_out, plan_restore, tier_records
+from sprawl.tiers.restore import UNKNOWN, Loss, RestoredPartition, leave_out, newest_section, plan_restore, tier_records
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
 from tests.tiers.test_catalog import segment
 
@@ -162,3 +162,8 @@ def test_the_tier_topic_is_told_a_chain_that_every_node_accepts() -> None:
     assert catalog.end_offset == partition.end == 25
     assert catalog.epochs() == [(1, 0), (3, 15)]
     assert catalog.leader_epoch < partition.leader_epoch
+
+
+def test_journal_of_a_former_leader_does_not_continue_the_segments_of_its_successor() -> None:
+    chain = [BackedSegment(TierSegment("id", 0, 40, 1, -1, ((3, 0), (4, 35))), 40)]
+    assert newest_section([section("has records that were never acknowledged", 30, 50, 3)], chain) is None

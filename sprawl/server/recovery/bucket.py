@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
+from uuid import UUID
 
 from sprawl.contract.diagnosis import some_names
 from sprawl.metadata.cluster_state import STATE_TOPICS, AfterRestore
@@ -133,16 +134,23 @@ class SurvivingBucket:
     ) -> None:
         """Prepares the bucket, which the first node claims at its start. Raises `StoreError`."""
         used, deleted, ends, tails = set[str](), set[str](), dict[TopicIdPartition, int](), []
+        changed = self._changed_topics(image)
         for key, catalog in catalogs.items():
             if _knows(image, key):
-                used |= {entry.segment.id for entry in catalog.chain}
-                deleted |= {entry.segment.id for entry in catalog.in_state(SegmentState.DELETE_STARTED)}
                 named = [left for left in self.contents.left.get(key, ()) if left.section == catalog.tail.section]
-                ends[key] = max([catalog.tail.log_end, *(left.end_offset for left in named)])
                 tails += named if catalog.tail.until >= 0 else []
+                if key[0] not in changed:
+                    used |= {entry.segment.id for entry in catalog.chain}
+                    deleted |= {entry.segment.id for entry in catalog.in_state(SegmentState.DELETE_STARTED)}
+                    ends[key] = max([catalog.tail.log_end, *(left.end_offset for left in named)])
         await inherit(self.store, recovery_id, self.contents, used, ends, deleted)
         await uncover_journals(self.store, tails)
         await self._keep_backup(recovery_id)
+
+    def _changed_topics(self, image: MetadataImage) -> set[UUID]:
+        """Their objects must outlast the survivors' older retention, or a deletion that was undone since."""
+        own = {topic.id: dict(topic.configs) for topic in cluster_body(image).topics}
+        return {topic.id for topic in self.backup.cluster.topics if own.get(topic.id) != dict(topic.configs)}
 
     async def _keep_backup(self, recovery_id: str) -> None:
         """Copies the backup for `cluster restore --cluster`, because the recovered cluster overwrites it."""
