@@ -170,6 +170,10 @@ class FrameReader:
         self._usual = LEAST_ROOM
         """Size of the largest frame that has arrived in pieces, up to a limit."""
 
+    def trust_sizes(self) -> None:
+        """Gives each frame all its memory at once, which saves a copy. Only for a sender that has proved itself."""
+        self._usual = self.max_frame
+
     @property
     def in_frame(self) -> bool:
         """True if a frame has arrived in part."""

@@ -225,6 +225,11 @@ class PendingFetch(Later):
         """Adds the records from the client's position up to `until`, or returns the work that adds some of them."""
         log, place = partition.log, wanted.place
         room = min(place.partition_max_bytes, self.max_bytes - self.size, self.most_from_memory)
+        if self.size >= self.max_bytes > 0 and wanted not in self.sent_until:
+            self.session.due[wanted] = False
+            self.is_urgent = True
+            self.tell_state(wanted, partition)
+            return None
         records = log.tail.newest(place.fetch_offset, until, room)
         if records is None or place.fetch_offset < log.log_start_offset or wanted in self.sent_until:
             return partial(self.read_slowly, wanted, partition, until, self.max_bytes)
@@ -268,6 +273,8 @@ class PendingFetch(Later):
                 self.size += read.size
                 if isinstance(read, LogPart):  # the kernel sends it
                     self._turn_ends += read.size
+            if self.context.has_window and offset != until and self.size and room < wanted.place.partition_max_bytes:
+                self.max_bytes = self.size  # to search all other logs for a batch that fits takes longer than a piece
         if offset != until:
             session.due[wanted] = False
             self.is_urgent = self.is_urgent or self.size > 0  # waiting would not bring the rest

@@ -288,6 +288,7 @@ class KafkaClient:
         """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
         assert self._protocol is not None, "connect() comes first"
         self._protocol.receive = receive
+        self._protocol.reader.trust_sizes()
         await self._protocol.closed.wait()
 
     def prepare(self, message: Request) -> None:
@@ -378,7 +379,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
     """The transport's side: bytes to frames, frames to the requests they answer."""
 
     def __init__(self) -> None:
-        self._reader = FrameReader(MAX_FRAME)
+        self.reader = FrameReader(MAX_FRAME)
         self._pending: deque[_PendingRequest] = deque()
         self._transport: asyncio.Transport | None = None
         self._may_write = asyncio.Event()
@@ -406,12 +407,12 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         self._transport = transport
 
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self._reader.get_buffer(sizehint)
+        return self.reader.get_buffer(sizehint)
 
     def buffer_updated(self, nbytes: int) -> None:
         self.received_bytes += nbytes
         try:
-            for frame in self._reader.advance(nbytes):
+            for frame in self.reader.advance(nbytes):
                 if self.receive is None:
                     self._take(frame)
                 else:

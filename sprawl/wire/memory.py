@@ -232,7 +232,7 @@ class AnswerRecords:
         """Waits for memory for the next records, at most for `seconds`. Returns False if there is none.
 
         A fetch that holds records does not wait, because such fetches would wait for each other."""
-        self._reserved = await self._memory.reserve(size, 0 if self.size else seconds)
+        self._reserved = await self._memory.reserve(size, 0.0 if self.size else seconds)
         return self._reserved > 0
 
     def add(self, size: int) -> None:
