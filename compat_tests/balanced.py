@@ -5,19 +5,31 @@ from __future__ import annotations
 import secrets
 import shutil
 import socket
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
 
 from tools.bench.sprawl_server import SprawlServer
+from tools.ports import free_port
 
+ABOUT_ONE_NODE = {
+    "test_java_and_librdkafka_clients_push_subscribed_metrics": "reads the metrics of one node",
+    "test_dump_log_reads_our_segments": "reads the files of one node",
+    "test_invalid_request_closes_connection_and_logs": "reads the log of one node",
+    "test_scenario[java-admin-cluster]": "expects one broker",
+    "test_scenario[sarama-admin-cluster]": "expects one directory",
+    "test_an_api_in_a_version[DescribeLogDirs-": "expects one directory",
+    "test_an_api_in_a_version[Metadata-": "expects each replica on the first node",
+    "test_incremental_fetch_returns_only_changed_partitions": "expects the news of all partitions in one response",
+}
+"""Beginnings of the names of tests that cannot hold for three nodes, with the reasons."""
 _CONFIGURATION = """\
 global
     maxconn 400
     nbthread 1
-listen kafka
+defaults
     mode tcp
-    bind {address}
     balance roundrobin
     timeout connect 5s
     timeout client 10m
@@ -35,24 +47,38 @@ class BalancedServer(SprawlServer):
         self.nodes = [SprawlServer(directory), *(SprawlServer(directory / f"node-{number}") for number in (2, 3))]
         self.http_port = self.nodes[0].http_port
         self._secret = secrets.token_hex(24)
+        self._ports: dict[tuple[int, str], int] = defaultdict(free_port)
+        """By node and listener."""
 
     def command(self) -> list[str]:
         return ["haproxy", "-db", "-f", str(self.directory / "haproxy.cfg")]
 
     def ready(self) -> bool:
         with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", self.port)) == 0
+            host, port = self._listeners()["PLAINTEXT"].split(":")
+            return probe.connect_ex((host, int(port))) == 0
 
     def start(self, *, wait: bool = True) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
-        servers = "".join(f"    server port-{node.port} {node.bootstrap}\n" for node in self.nodes)
-        (self.directory / "haproxy.cfg").write_text(_CONFIGURATION.format(address=self.bootstrap) + servers)
+        text = _CONFIGURATION
+        for name, address in self._listeners().items():
+            text += f"listen {name}\n    bind {address}\n"
+            text += "".join(f"    server node-{number} {self._address(number, name)}\n" for number in (1, 2, 3))
+        (self.directory / "haproxy.cfg").write_text(text)
         try:
             self._start_nodes()
         except BaseException:
             self.kill()
             raise
         super().start(wait=wait)
+
+    def _listeners(self) -> dict[str, str]:
+        """Returns the addresses of HAProxy by the names of listeners."""
+        listeners = self.settings.get("listeners", f"PLAINTEXT://{self.bootstrap}")
+        return dict(listener.split("://") for listener in listeners.split(","))
+
+    def _address(self, number: int, listener: str) -> str:
+        return f"127.0.0.1:{self._ports[number, listener]}"
 
     def _start_nodes(self) -> None:
         secret = self.directory / "cluster.secret"
@@ -62,11 +88,16 @@ class BalancedServer(SprawlServer):
             node.settings = {
                 "node.id": str(number),
                 "sprawl.routing": "any",
-                "advertised.listeners": f"PLAINTEXT://{self.bootstrap}",
+                "advertised.listeners": ",".join(map("://".join, self._listeners().items())),
                 "sprawl.expected.nodes": str(len(self.nodes)),
                 **self.settings,
+                "listeners": ",".join(f"{name}://{self._address(number, name)}" for name in self._listeners()),
             }
-            node.options = ["--secret-file", str(secret), *(["--seeds", self.nodes[0].bootstrap] if number > 1 else [])]
+            node.options = [
+                "--secret-file",
+                str(secret),
+                *(["--seeds", self._address(1, "PLAINTEXT")] if number > 1 else []),
+            ]
             node.start(wait=False)
         for node in self.nodes:
             node.wait_ready()

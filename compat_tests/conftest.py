@@ -14,6 +14,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from compat_tests import brokers
+from compat_tests.balanced import ABOUT_ONE_NODE
 from compat_tests.brokers import Server
 from compat_tests.matrix import Matrix
 
@@ -66,6 +67,9 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.real_processes)
         if HERE in item.path.parents and item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(_group_of(item.path.relative_to(HERE).as_posix())))
+        for beginning, reason in ABOUT_ONE_NODE.items() if brokers.TARGET == "balanced" else ():
+            if item.name.startswith(beginning):
+                item.add_marker(pytest.mark.skip(reason=reason))
     items.sort(key=_place)
 
 

@@ -138,7 +138,7 @@ class Matrix:
         clients = [client for client in CLIENTS if any(name == client.name for _, name in self.cells)]
         console = Console(file=terminalreporter._tw._file, width=max(140, terminalreporter._tw.fullwidth))
         console.print(self._table(clients))
-        if self.whole and not brokers.is_kafka():
+        if self.whole and brokers.TARGET == "sprawl":
             PAGE.write_text(self.page())
             console.print(f"written: {PAGE.relative_to(HERE.parent)}")
 
@@ -151,6 +151,7 @@ class Matrix:
             "against a broker of",
             "`sprawl start`. The same tests pass with Apache Kafka (`SPRAWL_COMPAT_TARGET=kafka`),",
             "and with [diskless topics](how-to/diskless.md) (`SPRAWL_COMPAT_TARGET=diskless`).",
+            "With `SPRAWL_COMPAT_TARGET=balanced`, they run on three nodes behind HAProxy.",
             "",
             f"Tested: {brokers.describe()}.",
             "",

@@ -11,6 +11,7 @@ import pytest
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.java_tools.tools import Tool, call
+from compat_tests.waiting import until
 from tools.bench.sprawl_server import SprawlServer
 from tools.ports import free_port
 
@@ -73,9 +74,9 @@ def test_partitions_are_moved_and_leaders_elected(new_topic: MakeTopic, tool: To
     plan.write_text(told.split("Proposed partition reassignment configuration")[1])
     of = ("--reassignment-json-file", str(plan))
     assert "Successfully started" in tool("reassign-partitions", "--execute", "--throttle", "1000000", *of)
+    until("the end of the moves", lambda: "No partition reassignments found." in tool("reassign-partitions", "--list"))
     told = tool("reassign-partitions", "--verify", *of)
     assert f"Reassignment of partition {topic}-1 is completed." in told
-    assert "No partition reassignments found." in tool("reassign-partitions", "--list")
     of = ("--election-type", "preferred", "--topic", topic, "--partition", "0")
     assert f"Valid replica already elected for partitions {topic}-0" in tool("leader-election", *of)
 

@@ -120,7 +120,7 @@ def test_the_performance_tools_run(new_topic: MakeTopic, tool: Tool, bootstrap: 
 def test_errors_are_told_in_words(topic: str, tool: Tool, new_name: Callable[[], str]) -> None:
     told = tool("topics", "--create", "--topic", topic, expected=1)
     assert "already exists" in told
-    told = tool("topics", "--create", "--topic", new_name(), "--replication-factor", "3", expected=1)
+    told = tool("topics", "--create", "--topic", new_name(), "--replication-factor", "4", expected=1)
     assert "replication factor" in told.lower()
     told = tool("topics", "--create", "--topic", new_name(), "--config", "retention.ms=soon", expected=1)
     assert "retention.ms" in told

@@ -51,7 +51,7 @@ def test_an_invalid_topic_name_is_refused(kadmin: KafkaAdminClient, name: str) -
 
 def test_more_replicas_than_brokers_are_refused(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:
     with pytest.raises(errors.InvalidReplicationFactorError):
-        kadmin.create_topics({new_name(): {"num_partitions": 1, "replication_factor": 3}})
+        kadmin.create_topics({new_name(): {"num_partitions": 1, "replication_factor": 4}})
 
 
 def test_no_partitions_are_refused(kadmin: KafkaAdminClient, new_name: Callable[[], str]) -> None:

@@ -141,3 +141,11 @@ async def test_latest_has_keys_beyond_the_usual_limit(tmp_path: Path, monkeypatc
         await keyed(api, "customers", ("old", {"n": 1}), *[("busy", {"n": 2})] * 900)
         _, answer = await api.ask("POST", "/v1/sql", {"query": "SELECT sum(n) FROM latest(customers)"})
         assert answer["rows"] == [[3]]
+
+
+async def test_a_node_with_old_rights_answers_no_query(tmp_path: Path) -> None:
+    async with asked(tmp_path, **RESTRICTED) as api:
+        await produced(api, "salaries", '{"amount": 12}')
+        api.world.watch.services.metadata.old_rights.begin([])
+        status, found = await api.ask("POST", "/v1/sql", {"query": "FROM salaries"})
+        assert (status, "its ACLs may be old" in found["detail"]) == (503, True)

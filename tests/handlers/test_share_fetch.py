@@ -503,3 +503,16 @@ async def test_only_the_first_answer_of_a_session_lists_partitions_without_recor
         (topic,) = (await member.raw_fetch()).responses
         assert [(answer.partition_index, answer.error_code) for answer in topic.partitions] == [(0, 0)]
         assert not (await member.raw_fetch()).responses
+
+
+async def test_a_node_with_old_rights_delivers_no_newer_record(tmp_path: Path) -> None:
+    async with shared(tmp_path) as node:
+        await produce(node.led, 1)
+        node.old_rights.begin([node.led])
+        member = Member(node)
+        assert await member.fetch() == [(0, 0, 1)]
+        await produce(node.led, 1)
+        (refused,) = (await member.raw_fetch()).responses[0].partitions
+        assert (refused.error_code, refused.acquired_records) == (ErrorCode.NOT_LEADER_OR_FOLLOWER, [])
+        node.old_rights.end()
+        assert await member.fetch() == [(1, 1, 1)]

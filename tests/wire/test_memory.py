@@ -116,3 +116,14 @@ async def test_a_fetch_that_gives_up_leaves_its_memory_to_others() -> None:
         await cancelled
     assert await waiting
     assert memory.taken == 1000
+
+
+async def test_a_fetch_that_holds_records_does_not_wait_for_memory() -> None:
+    memory = AnswerMemory(100)
+    first, second = AnswerRecords(memory), AnswerRecords(memory)
+    first.add(50)
+    second.add(50)
+    reserving = asyncio.create_task(first.reserve(10, 3600))
+    await asyncio.sleep(0)
+    assert reserving.done()
+    assert not reserving.result()

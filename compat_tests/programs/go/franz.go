@@ -373,7 +373,7 @@ func failures(ctx context.Context) {
 	expect(c.ProduceSync(ctx, &kgo.Record{Topic: "no-such-topic"}).FirstErr(), kerr.UnknownTopicOrPartition)
 	_, err := a.CreateTopic(ctx, 1, 1, nil, topic)
 	expect(err, kerr.TopicAlreadyExists)
-	_, err = a.CreateTopic(ctx, 1, 3, nil, topic+"-b")
+	_, err = a.CreateTopic(ctx, 1, 4, nil, topic+"-b")
 	expect(err, kerr.InvalidReplicationFactor)
 	_, err = a.CreateTopic(ctx, 1, 1, map[string]*string{"retention.ms": text("soon")}, topic+"-c")
 	expect(err, kerr.InvalidConfig)

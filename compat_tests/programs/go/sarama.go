@@ -333,7 +333,7 @@ func failures() {
 		return &sarama.TopicDetail{NumPartitions: 1, ReplicationFactor: replicas, ConfigEntries: entries}
 	}
 	expect(a.CreateTopic(topic, detail(1, nil), false), sarama.ErrTopicAlreadyExists)
-	expect(a.CreateTopic(topic+"-b", detail(3, nil), false), sarama.ErrInvalidReplicationFactor)
+	expect(a.CreateTopic(topic+"-b", detail(4, nil), false), sarama.ErrInvalidReplicationFactor)
 	expect(a.CreateTopic(topic+"-c", detail(1, map[string]*string{"retention.ms": text("soon")}), false), sarama.ErrInvalidConfig)
 	expect(a.CreateTopic("not a name", detail(1, nil), false), sarama.ErrInvalidTopic)
 	expect(a.DeleteTopic("no-such-topic"), sarama.ErrUnknownTopicOrPartition)

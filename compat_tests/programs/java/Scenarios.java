@@ -365,7 +365,7 @@ public final class Scenarios {
             fails(org.apache.kafka.common.errors.TimeoutException.class, () -> producer.send(new ProducerRecord<>("no-such-topic", bytes("v"))).get());
             fails(TopicExistsException.class, () -> admin.createTopics(List.of(new NewTopic(topic, 1, (short) 1))).all().get());
             fails(InvalidTopicException.class, () -> admin.createTopics(List.of(new NewTopic("not a name", 1, (short) 1))).all().get());
-            fails(InvalidReplicationFactorException.class, () -> admin.createTopics(List.of(new NewTopic(topic + "-b", 1, (short) 3))).all().get());
+            fails(InvalidReplicationFactorException.class, () -> admin.createTopics(List.of(new NewTopic(topic + "-b", 1, (short) 4))).all().get());
             fails(InvalidConfigurationException.class, () -> admin.createTopics(List.of(new NewTopic(topic + "-c", 1, (short) 1).configs(Map.of("retention.ms", "soon")))).all().get());
             fails(InvalidPartitionsException.class, () -> admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(1))).all().get());
             fails(UnknownTopicOrPartitionException.class, () -> admin.deleteTopics(List.of("no-such-topic")).all().get());

@@ -211,7 +211,7 @@ const scenarios = {
     const make = (name, entry = {}) =>
       admin.createTopics({ topics: [{ topic: name, numPartitions: 1, replicationFactor: 1, ...entry }] });
     assert.equal(await make(topic), false, "a topic that exists is not created again");
-    await rejects(make(`${topic}-b`, { replicationFactor: 3 }), "INVALID_REPLICATION_FACTOR");
+    await rejects(make(`${topic}-b`, { replicationFactor: 4 }), "INVALID_REPLICATION_FACTOR");
     await rejects(make(`${topic}-c`, { configEntries: [{ name: "retention.ms", value: "soon" }] }), "INVALID_CONFIG");
     await rejects(make("not a name"), "INVALID_TOPIC_EXCEPTION");
   },
