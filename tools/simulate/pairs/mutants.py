@@ -32,7 +32,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         Mutant(
             "leader-ignores-window",
             "sprawl.pending.pending_fetch:PendingFetch.read_slowly",
-            "self.context.has_window",
+            "self.context.has_window and read.size",
             "False",
         ),
     ],
