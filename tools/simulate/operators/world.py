@@ -44,6 +44,8 @@ _FAULTS: Final = tuple(
     map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "store-bad", "isolation"))
 )
 _FAULTS_OF_SEVERAL: Final = (FaultKind.ONE_WAY, FaultKind.SPLIT, FaultKind.BLACKOUT)
+_UPLOADED_SOON: Final = {ORDERS: 0.8, LEDGER: 0.3}
+"""Share of the worlds in which a topic has many small segments. It is then ahead of the others in the bucket."""
 _LONGEST_FAULT: Final = 5.0
 
 
@@ -157,7 +159,7 @@ class OperatorWorld:
     async def create(self, topic: str, replicas: int) -> None:
         story, partitions = self.story, 2 if topic == LEDGER else 1
         settings = TOPIC_SETTINGS if story.tiered and topic != NOTES else {}
-        if settings and self.rng.random() < 0.3:  # many segments, which are joined and deleted
+        if settings and self.rng.random() < _UPLOADED_SOON.get(topic, 0):
             settings = {**settings, "segment.ms": "1000"}
         if topic in story.diskless:
             settings, replicas = DISKLESS_TOPIC_SETTINGS, 1
