@@ -35,6 +35,8 @@ LEDGER: Final = "ledger"
 GROUP: Final = "billing"
 VALUE: Final = re.compile(rb"<value \d+>")
 RETRY_SECONDS: Final = 0.4
+_PADDING: Final = b"." * 1000
+"""Fills the segments of one partition of the ledger sooner, so that its uploads are ahead."""
 _PAUSE: Final = 0.8
 _ANSWER_SECONDS: Final = 3.0
 
@@ -46,7 +48,7 @@ class ValuePlace(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class WrittenValue:
-    value: bytes
+    value: bytes = field(repr=False)
     place: ValuePlace
     offset: int
     sent_at: float
@@ -171,6 +173,7 @@ class Applications:
         self.bookings.append(booking)
         for index in range(2):
             value, sent_at = self._value(), self._world.now
+            value += _PADDING * (index == 0)
             offset = await writer.write(index, value)
             booking.parts.append(WrittenValue(value, ValuePlace(LEDGER, index), offset, sent_at, self._world.now))
             await self._pause(0.7)

@@ -32,6 +32,8 @@ from tools.simulated_runtime import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
 T = TypeVar("T")
+_LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup.interval.ms": "1000"}
+"""Offsets reach the bucket much sooner than records, as with the defaults."""
 _CLOCKS_DIFFER: Final = 1.0
 _RECOVERY_CHANGES: Final = 170
 _RESTORE_CHANGES: Final = 350
@@ -52,6 +54,7 @@ def repair_story(rng: random.Random) -> OperatorStory:
         replicas=replicas,
         min_isr=min(replicas, rng.choice([1, 2])),
         fault_pause=rng.choice([3.0, 6.0, 15.0]),
+        settings=_LATE_UPLOADS if first is restore_all else {},
         tiered=tiered,
         diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
         second_region=tiered and rng.random() < 0.3,
