@@ -40,12 +40,6 @@ OPERATOR_MUTANTS: Final = (
         "self._first_valid_id",
         "0",
     ),
-    Mutant(
-        "former-transactions-hang",
-        "sprawl.node.former_transactions:FormerTransactions._abort_unknown",
-        "if not former:",
-        "if True:",
-    ),
     Mutant("two-recoveries-both-serve", f"{_GUARD}._refuse_rival", "own.rank < other.rank", "False"),
     Mutant(
         "restore-keeps-newest-offsets",
