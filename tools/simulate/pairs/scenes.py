@@ -85,7 +85,7 @@ async def odd_requests(stage: PairedStage, rng: Random) -> None:
     (partition,) = await stage.topic([stage.far])
     await stage.deny("odd", Operation.WRITE, partition[0])
     named = produce_request(partition, 10)
-    named.transactional_id = "x" * rng.randint(11_000, 30_000)
+    named.transactional_id = "id-" + "x" * rng.randint(11_000, 30_000)
     text = named.transactional_id.encode()
     frames = [b"".join(frame_request(1, "", named, version)).replace(text, b"\xff" * len(text)) for version in (7, 12)]
     framing = sum(map(len, frame_request(1, "", produce_request(partition, REQUEST_BYTES), 7))) - REQUEST_BYTES
