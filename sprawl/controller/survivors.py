@@ -137,10 +137,12 @@ class SurvivingPartition:
     """The first offset that a partition with a loss lacks; None if only a node of another machine knows it."""
     from_bucket: int = 0
     """Number of offsets that only the bucket had."""
+    may_diverge: bool = False
+    """True if a later leader may have acknowledged other records at the last offsets of the surviving log."""
 
     def ending_at(self, end_offset: int, from_bucket: int = 0) -> SurvivingPartition:
         fate = PartitionFate.MAY_LACK_RECORDS if self.fate is PartitionFate.COMPLETE else self.fate
-        return replace(self, fate=fate, end_offset=end_offset, from_bucket=from_bucket)
+        return replace(self, fate=fate, end_offset=end_offset, from_bucket=from_bucket, may_diverge=False)
 
     @property
     def key(self) -> TopicIdPartition:
@@ -171,7 +173,8 @@ def surviving_partitions(
         elif logs:
             longest = max(logs, key=logs.__getitem__)
             fate = PartitionFate.MAY_LACK_RECORDS
-            yield surviving(fate, holders, (longest,), logs[longest][1])
+            last_epoch, end = logs[longest]
+            yield surviving(fate, holders, (longest,), end, may_diverge=last_epoch < partition.leader_epoch)
         elif holders:
             yield surviving(PartitionFate.MAY_LACK_RECORDS, holders, holders)
         else:

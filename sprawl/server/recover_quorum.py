@@ -138,6 +138,8 @@ def _losses(partitions: Sequence[SurvivingPartition]) -> Iterator[str]:
             yield f"  {name}: continues with the records on node {' or '.join(map(str, part.eligible))}"
         elif part.end_offset:
             yield f"  {name}: has the records before offset {part.end_offset}, and continues there"
+            if part.may_diverge:
+                yield "    A later leader may have acknowledged other records at the last of these offsets."
         else:
             yield f"  {name}: begins empty, at offset 0"
     for name, indexes in internal.items():

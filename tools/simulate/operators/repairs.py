@@ -262,7 +262,7 @@ def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: di
             return True
         if part is None or part.fate is PartitionFate.COMPLETE:
             return written.acknowledged_at < heard
-        return written.offset < (part.end_offset or 0) and written.acknowledged_at < heard
+        return written.offset < (part.end_offset or 0) and written.acknowledged_at < heard and not part.may_diverge
 
     whole_until = min(complete_until(LEDGER), complete_until("__transaction_state"))
     return PlanPromise(
