@@ -11,7 +11,7 @@ from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of
 from sprawl.operations.errors import CONFLICT, ClusterRefusedError
-from sprawl.operations.key_search import KeySurvey, StoredKey
+from sprawl.operations.key_search import KeyInPartition, KeySurvey
 from sprawl.operations.moved_keys import tombstone_for
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_writing import Writer
@@ -50,7 +50,7 @@ async def erase_key(
     return KeyErasure(copies, readable, gaps, list(_notes(topic, config)))
 
 
-def _copies(stored: Sequence[StoredKey], config: TopicConfig, now_ms: int, *, is_done: bool) -> Iterator[KeyCopy]:
+def _copies(stored: Sequence[KeyInPartition], config: TopicConfig, now_ms: int, *, is_done: bool) -> Iterator[KeyCopy]:
     """The table comes last."""
     erased_ms = max((now_ms if form.is_live else form.last.timestamp for form in stored), default=now_ms)
     lag_ms = config.max_compaction_lag_ms

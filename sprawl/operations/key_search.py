@@ -230,7 +230,7 @@ class KeySearch:
 
 
 @dataclass(slots=True)
-class StoredKey:
+class KeyInPartition:
     """The records with the same bytes as key in one partition. Compaction takes each such set alone."""
 
     partition: int
@@ -247,9 +247,9 @@ class StoredKey:
 class KeySurvey(KeySearch):
     """Counts all records of a key, and keeps none."""
 
-    async def stored(self) -> tuple[list[StoredKey], KeyRecords]:
+    async def stored(self) -> tuple[list[KeyInPartition], KeyRecords]:
         """Also returns the gaps of the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
-        self._stored: dict[tuple[int, bytes], StoredKey] = {}
+        self._stored: dict[tuple[int, bytes], KeyInPartition] = {}
         result = await self.history(_MOST_OFFSETS)
         return [self._stored[place] for place in sorted(self._stored)], result
 
@@ -261,7 +261,7 @@ class KeySurvey(KeySearch):
     def _add(self, partition: int, older: _LastRecords) -> None:
         for record in reversed(older.records):
             assert isinstance(record, Record), "`_kept` makes them"
-            stored = self._stored.setdefault((partition, bytes(record.key or b"")), StoredKey(partition, record))
+            stored = self._stored.setdefault((partition, bytes(record.key or b"")), KeyInPartition(partition, record))
             stored.values += record.value is not None
 
 

@@ -9,10 +9,11 @@ from typing import Final
 
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.key_search import KeySurvey, StoredKey
+from sprawl.operations.key_search import KeyInPartition, KeySurvey
 from sprawl.operations.offsets import leaders_of
-from sprawl.operations.record_lines import Header, RecordLine
+from sprawl.operations.record_lines import RecordLine
 from sprawl.reading.reader import RecordReader
+from sprawl.schemas.framing import Header
 from sprawl_protocol.keys import partition_of
 
 _QUICK_SECONDS: Final = 0.3
@@ -20,7 +21,7 @@ _QUICK_SECONDS: Final = 0.3
 
 @dataclass(frozen=True, slots=True)
 class KeyElsewhere:
-    forms: Sequence[StoredKey] = ()
+    forms: Sequence[KeyInPartition] = ()
     """Values of the key that the record does not replace: in other partitions, or under other bytes."""
     gap: str = ""
     """The reason why there may be more."""
@@ -62,6 +63,6 @@ async def find_elsewhere(
     return KeyElsewhere(forms, gap, is_only_there=not gap and 0 < len(forms) == sum(form.is_live for form in stored))
 
 
-def tombstone_for(form: StoredKey, headers: Sequence[Header] = ()) -> RecordLine:
+def tombstone_for(form: KeyInPartition, headers: Sequence[Header] = ()) -> RecordLine:
     last = RecordLine.of(form.last)
     return RecordLine(last.key, None, (*headers, *last.headers), form.partition)
