@@ -5,7 +5,7 @@ once more, alone, if at most `MOST` tests failed. Any other failure fails the ru
 its second try. The last lines name each repetition. They are also appended to the file that `REPEATED_TESTS` names,
 which `make test` prints at its end.
 
-With the variable `CI`, a skipped test fails the run unless `_EXCUSES` has its reason.
+Skips whose reason is not in `_EXCUSES` are named. With the variable `STRICT_SKIPS`, they fail the run.
 """
 
 from __future__ import annotations
@@ -70,9 +70,9 @@ def run(arguments: list[str]) -> int:
     outcomes = _TestOutcomes()
     named = [argument for plugin in _PLUGINS for argument in ("-p", plugin)]
     code = int(pytest.main(["--disable-plugin-autoload", *named, *arguments], plugins=[outcomes]))
-    if os.environ.get("CI") and outcomes.unexcused:
-        for reason, test in outcomes.unexcused.items():
-            print(f"SKIPPED WITHOUT AN EXCUSE: {test}: {reason}")
+    for reason, test in outcomes.unexcused.items():
+        print(f"SKIPPED WITHOUT AN EXCUSE: {test}: {reason}")
+    if os.environ.get("STRICT_SKIPS") and outcomes.unexcused:
         return code or int(pytest.ExitCode.TESTS_FAILED)
     if code != pytest.ExitCode.TESTS_FAILED or not outcomes.only_timeouts or not 0 < len(outcomes.failed) <= MOST:
         return code

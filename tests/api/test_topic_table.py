@@ -12,6 +12,7 @@ from msgspec import to_builtins
 from sprawl.api.declarations import ApiCall
 from sprawl.api.topics import TopicContentRoutes
 from sprawl.config.broker import BrokerConfig
+from sprawl.config.topics import TopicConfig
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.table_store import TableDirectory
 from sprawl.tables.topic_table import Lake, TopicTable
@@ -26,7 +27,8 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
         return await Lake(TableDirectory(str(lake), runtime), str(lake), runtime).open(topic, UUID(int=7))
 
     services = SimpleNamespace(
-        image=lambda: SimpleNamespace(config=lambda kind, name: {"sprawl.table.mode": mode}),
+        image=lambda: None,
+        settings=SimpleNamespace(topic=lambda image, name: TopicConfig.of({"sprawl.table.mode": mode})),
         present=lambda: BrokerConfig.of({}),
         tables=SimpleNamespace(service=SimpleNamespace(table=table)),
     )

@@ -7,7 +7,7 @@ from typing import Any, cast
 from uuid import UUID
 
 from sprawl.collectors.cluster import ClusterMetrics
-from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import BrokerImage, ConfigKind, MetadataImage, PartitionImage, StoredSettings, TopicImage
 from sprawl.reporting.metrics import Registry
 
 
@@ -21,7 +21,12 @@ def test_only_active_controller_reports_lost_brokers_and_offline_partitions() ->
         "orders": TopicImage("orders", UUID(int=5), (partition(0, 1, 1, 3), partition(1, -1, 3)), internal=False),
         "clicks": TopicImage("clicks", UUID(int=6), (partition(0, 1, 1, 3),), internal=False),
     }
-    configs = {ConfigKind.TOPIC: {"orders": {"min.insync.replicas": "2"}, "clicks": {"min.insync.replicas": "2"}}}
+    configs = {
+        ConfigKind.TOPIC: {
+            "orders": StoredSettings({"min.insync.replicas": "2"}),
+            "clicks": StoredSettings({"min.insync.replicas": "2"}),
+        }
+    }
     quorum: Any = SimpleNamespace(
         leading=True, image=MetadataImage("id", topics=topics, brokers=brokers, configs=configs)
     )

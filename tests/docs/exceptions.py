@@ -73,6 +73,7 @@ IN_TURN = (
 NOT_IN_TURN = {
     "docs/how-to/compose.md": "takes containers",
     "docs/how-to/from-kafka.md": "takes another Kafka cluster",
+    "docs/how-to/load-balancer.md": "sets up other machines",
     "docs/how-to/scale-consumers.md": "takes Kubernetes with KEDA",
     "docs/how-to/three-nodes.md": "sets up other machines",
 }

@@ -9,6 +9,7 @@ from uuid import UUID
 
 from sprawl.groups.offsets import GroupOffsets
 from sprawl.links.group_follower import GroupFollower
+from sprawl.metadata.image import StoredSettings
 from sprawl.runtime.real import RealRuntime
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
@@ -72,7 +73,8 @@ async def test_a_group_that_cannot_be_copied_holds_up_no_other() -> None:
         topic=SimpleNamespace(partition_count=lambda: 1, leader_of=lambda group: 1),
         ends=ends,
         image=lambda: SimpleNamespace(
-            config=lambda kind, name: {"sprawl.link": "old"}, topics={"orders": SimpleNamespace(id=UUID(int=7))}
+            config=lambda kind, name: StoredSettings({"sprawl.link": "old"}),
+            topics={"orders": SimpleNamespace(id=UUID(int=7))},
         ),
         clock=RealRuntime().clock,
     )

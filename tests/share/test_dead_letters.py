@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
-from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, StoredSettings, TopicImage
 from sprawl.share.dead_letter_queue import DeadLetterQueue, LetterOrigin, check_queue, letter_batches
 from sprawl.share.record_states import DeadLetterReason, DeadLetters
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -73,7 +73,9 @@ class Cluster:
     def __init__(self, **group: str) -> None:
         partitions = tuple(PartitionImage(index, 1, 0, 0, (1,), (1,)) for index in range(2))
         topic = TopicImage("dlq.orders", TOPIC, partitions, internal=False)
-        configs = {ConfigKind.GROUP: {"g": {"errors.deadletterqueue.topic.name": "dlq.orders", **group}}}
+        configs = {
+            ConfigKind.GROUP: {"g": StoredSettings({"errors.deadletterqueue.topic.name": "dlq.orders", **group})}
+        }
         image = MetadataImage("cluster", topics={"dlq.orders": topic}, topics_by_id={TOPIC: topic}, configs=configs)
         self.quorum = SimpleNamespace(image=image)
         self.any_controller = SimpleNamespace()

@@ -12,7 +12,7 @@ import pytest
 
 from sprawl.api.front import HttpFront
 from sprawl.api.problems import Problem
-from sprawl.metadata.image import ConfigKind
+from sprawl.metadata.image import ConfigKind, MetadataImage, StoredSettings
 from sprawl.reporting.http import HttpRequest
 from sprawl.security.access import ANONYMOUS, Operation, Principal, Resource, topic
 from sprawl.server.tables_http import TablesHttp
@@ -56,12 +56,12 @@ async def test_hidden_tables_are_left_out_of_lists_without_a_denial_in_the_log()
         return SimpleNamespace(table=None, catch_up=None, reader_settings=None)
 
     names = ("orders", "salaries", "plans")
-    configs = {ConfigKind.TOPIC: {name: {"sprawl.table.mode": "auto"} for name in names}}
-    image = SimpleNamespace(topics=dict.fromkeys(names), configs=configs)
+    configs = {ConfigKind.TOPIC: {name: StoredSettings({"sprawl.table.mode": "auto"}) for name in names}}
+    image = MetadataImage("id", topics=dict.fromkeys(names), configs=configs)
     clock = SimpleNamespace(agreed_ms=lambda: 5000)
     services: Any = SimpleNamespace(
         image=lambda: image,
-        metadata=SimpleNamespace(authorizer=OnlyOrders()),
+        metadata=SimpleNamespace(authorizer=OnlyOrders(), old_rights=SimpleNamespace(apply_to=lambda caller: False)),
         tables=SimpleNamespace(begun=tables),
         runtime=SimpleNamespace(clock=clock),
     )

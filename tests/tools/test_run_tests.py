@@ -31,7 +31,7 @@ def outcome(path: Path, tests: str, ci: str = "") -> tuple[int, str]:
     command = [sys.executable, "-m", "tools.run_tests", "-p", "no:cacheprovider"]
     root = {"PYTHONPATH": str(Path(run_tests.__file__).parent.parent), "REPEATED_TESTS": str(path / "repeated")}
     found = subprocess.run(
-        command, capture_output=True, text=True, check=False, cwd=path, env=os.environ | root | {"CI": ci}
+        command, capture_output=True, text=True, check=False, cwd=path, env=os.environ | root | {"STRICT_SKIPS": ci}
     )
     return found.returncode, found.stdout
 
@@ -59,7 +59,7 @@ def test_a_failed_assertion_is_not_repeated(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("reason", "ci", "code"), [("no kcat", "", 0), ("no kcat", "true", 1), ("the kernel refuses", "true", 0)]
 )
-def test_a_skip_needs_an_excuse_in_ci(tmp_path: Path, reason: str, ci: str, code: int) -> None:
+def test_a_skip_needs_an_excuse_in_a_strict_run(tmp_path: Path, reason: str, ci: str, code: int) -> None:
     assert outcome(tmp_path, f"import pytest\ndef test_it():\n    pytest.skip({reason!r})", ci)[0] == code
 
 

@@ -14,7 +14,7 @@ from sprawl.groups.streams.members import EndpointPartitions
 from sprawl.groups.streams.state import StreamsGroupState
 from sprawl.groups.streams.topic_plan import StreamsStatus
 from sprawl.groups.streams.topology import AssignedTasks, InternalTopic, StreamsSubtopology, StreamsTopology, TaskIds
-from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind
+from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, StoredSettings
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.groups.consumer.members import image_of
 from tests.groups.streams.members import COUNTING, IMAGE, SETTINGS, Application, StreamThread, run_until_stable
@@ -139,7 +139,7 @@ def test_standby_tasks_follow_the_setting_and_take_over() -> None:
     application = Application()
     members = [StreamThread(application, each) for each in ("m1", "m2")]
     run_until_stable(members)
-    own = {ConfigKind.GROUP: {"g": {"streams.num.standby.replicas": "1"}}}
+    own = {ConfigKind.GROUP: {"g": StoredSettings({"streams.num.standby.replicas": "1"})}}
     application.image = replace(IMAGE, configs=own)
     run_until_stable(members)
     assert members[0].owned.standby == members[1].owned.active
@@ -153,11 +153,11 @@ def test_settings_follow_the_cluster_while_it_runs() -> None:
     application = Application()
     member = StreamThread(application, "m1")
     run_until_stable([member])
-    wide = {ConfigKind.BROKER: {CLUSTER_WIDE: {"group.streams.assignment.interval.ms": "15000"}}}
+    wide = {ConfigKind.BROKER: {CLUSTER_WIDE: StoredSettings({"group.streams.assignment.interval.ms": "15000"})}}
     application.image = replace(IMAGE, configs=wide)
     other = StreamThread(application, "m2")
     assert other.statuses() == [StreamsStatus.ASSIGNMENT_DELAYED]
-    own = {ConfigKind.GROUP: {"g": {"streams.assignment.interval.ms": "0"}}}
+    own = {ConfigKind.GROUP: {"g": StoredSettings({"streams.assignment.interval.ms": "0"})}}
     application.image = replace(IMAGE, configs={**wide, **own})
     assert other.statuses() == [], "the group's own setting goes first"
 
