@@ -7,9 +7,10 @@ from collections import Counter
 from pathlib import Path
 
 import sprawl
-from sprawl.metadata.cluster_state import CLUSTER_STATE, STATE_TOPICS, AfterRestore, above_lost_schemas
+from sprawl.metadata.cluster_state import CLUSTER_STATE, STATE_TOPICS, AfterRestore
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind
 from sprawl.metadata.records import RECORDS
+from sprawl.metadata.recoveries import above_lost_schemas
 
 NAMED_TOPIC = re.compile(r'TOPIC(?:: Final)? = "(_[\w.-]+)"|(?:CommonTopic|KeyedLog)\("([^"]+)"')
 
