@@ -34,7 +34,10 @@ async def no_tables() -> None:
 
 async def test_a_node_without_the_extra_for_tables_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "sprawl.tables.rest_catalog", None)  # as if its libraries were missing
-    services: Any = SimpleNamespace(tables=SimpleNamespace(begun=no_tables))
+    services: Any = SimpleNamespace(
+        metadata=SimpleNamespace(old_rights=SimpleNamespace(apply_to=lambda caller: False)),
+        tables=SimpleNamespace(begun=no_tables),
+    )
     page = await HttpFront(TablesHttp(lambda: services, identify, token), local=True).answer(
         HttpRequest("GET", "/iceberg/v1/config")
     )
