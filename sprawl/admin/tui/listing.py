@@ -6,8 +6,10 @@ In: rows, words to filter by, a column to sort by, how wide the screen is. Out: 
 from __future__ import annotations
 
 import enum
+import textwrap
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from itertools import zip_longest
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -67,8 +69,10 @@ def text_of(cell: Cell) -> str:
 
 
 class Listing:
-    def __init__(self, columns: Sequence[Column], *, follows: bool = False) -> None:
-        """`follows`: new rows come at the end, and a cursor that stands there stays there."""
+    def __init__(self, columns: Sequence[Column], *, follows: bool = False, wraps: bool = False) -> None:
+        """`follows`: new rows come at the end, and a cursor that stands there stays there.
+        `wraps`: a long cell takes several lines, and is not cut."""
+        self.wraps = wraps
         self.columns = tuple(columns)
         self.shown: list[Row] = []
         self.cursor = 0
@@ -152,6 +156,17 @@ class Listing:
         elif before is not None and not (self.cursor < len(rows) and rows[self.cursor].key == before.key):
             place = next((at for at, row in enumerate(rows) if row.key == before.key), self.cursor)
             self.cursor = max(0, min(place, len(rows) - 1))
+
+
+def wrapped(row: Row, widths: Sequence[int]) -> list[tuple[str, ...]]:
+    """Returns the lines of a row whose cells are wrapped to these widths. Each line has a text for each column."""
+    cells = [
+        [line for part in text_of(cell).split("\n") for line in textwrap.wrap(part, width, break_on_hyphens=False)]
+        if width
+        else []
+        for cell, width in zip(row.cells, widths, strict=True)
+    ]
+    return list(zip_longest(*cells, fillvalue="")) or [("",) * len(widths)]
 
 
 def _longest(cells: Sequence[Cell]) -> int:

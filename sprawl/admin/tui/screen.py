@@ -60,7 +60,7 @@ class ViewScreen(Screen[None]):
     def __init__(self, view: View) -> None:
         super().__init__()
         self.view = view
-        self.listing = Listing(view.columns, follows=view.follows)
+        self.listing = Listing(view.columns, follows=view.follows, wraps=view.wraps)
         self.problem = ""
         self._table = Table(self.listing)
         self._found: ViewContent | None = None

@@ -22,6 +22,7 @@ from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
 from sprawl.operations.groups import marker_ends
 from sprawl.operations.layout import Placed, layout, leaders
+from sprawl.operations.listings import active_brokers
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
 
 T = TypeVar("T")
@@ -105,7 +106,9 @@ class Survey:
         self.verdicts: Kept[list[Verdict]] = Kept(known_verdicts, young=10.0, first=[])
         self.facts = Kept(self._ask_facts, young=10.0)
         """Facts for the doctor."""
-        self._all = (self.layout, self.ends, self.begins, self.groups, self.verdicts, self.facts)
+        self.silent: Kept[list[int]] = Kept(_ask_silent, young=4.0, first=[])
+        """Brokers that do not answer, but are not fenced yet."""
+        self._all = (self.layout, self.ends, self.begins, self.groups, self.verdicts, self.facts, self.silent)
 
     async def prepare(self, session: Session) -> None:
         """Fetches data before a screen needs it. Hides errors, because the screen asks again."""
@@ -140,6 +143,10 @@ class Survey:
     async def _ask_facts(self, session: Session) -> Facts:
         placed, lags = await asyncio.gather(self.layout.get(session), self.group_lags(session))
         return await facts_of(session, placed, lags)
+
+
+async def _ask_silent(session: Session) -> list[int]:
+    return await session.silent(await active_brokers(session))
 
 
 KEPT: Final = 120

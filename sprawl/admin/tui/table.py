@@ -5,6 +5,9 @@ Keys and clicks move the cursor; a click on a column's title sorts by it. The sc
 
 from __future__ import annotations
 
+from bisect import bisect_right
+from collections.abc import Sequence
+from itertools import accumulate
 from typing import ClassVar, Final
 
 from rich.cells import set_cell_size
@@ -17,7 +20,7 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from sprawl.admin.tui.listing import Listing, Row, Tone, text_of
+from sprawl.admin.tui.listing import Listing, Row, Tone, text_of, wrapped
 
 _GAP: Final = "  "
 TONES: Final = {
@@ -58,6 +61,10 @@ class Table(ScrollView):
         super().__init__()
         self.listing = listing
         self._widths: list[int] = []
+        self._wrapped: list[list[tuple[str, ...]]] = []
+        """The lines of each row, if the listing wraps."""
+        self._tops: Sequence[int] = range(1)
+        """The first line of each row, and then the number of all lines."""
         self._plain: Style | None = None
         """`rich_style`, which takes longer to find than a line to draw."""
 
@@ -68,7 +75,12 @@ class Table(ScrollView):
     def show(self) -> None:
         """The listing has changed."""
         self._widths = self.listing.widths(max(self.size.width - 1, 1))
-        self.virtual_size = Size(self.size.width, len(self.listing.shown) + 1)
+        if self.listing.wraps:
+            self._wrapped = [wrapped(row, self._widths) for row in self.listing.shown]
+            self._tops = list(accumulate(map(len, self._wrapped), initial=0))
+        else:
+            self._tops = range(len(self.listing.shown) + 1)
+        self.virtual_size = Size(self.size.width, self._tops[-1] + 1)
         self._keep_in_sight()
         self.refresh()
 
@@ -77,7 +89,7 @@ class Table(ScrollView):
 
     def on_click(self, event: Click) -> None:
         if event.y > 0:
-            place = event.y - 1 + self.scroll_offset.y
+            place = self._row_at(event.y - 1 + self.scroll_offset.y)
             if place < len(self.listing.shown):
                 again = place == self.listing.cursor
                 self.listing.go(place)
@@ -94,10 +106,17 @@ class Table(ScrollView):
             left += width + len(_GAP) if width else 0
 
     def action_go(self, step: int) -> None:
-        self._go(self.listing.cursor + step)
+        """Scrolls through a row that is higher than the screen, before the cursor leaves it."""
+        first, end = self._cursor_lines()
+        top = self.scroll_offset.y
+        if self.listing.wraps and (end > top + self._room() if step > 0 else first < top):
+            self._scroll(top + step)
+        else:
+            self._go(self.listing.cursor + step)
 
     def action_page(self, step: int) -> None:
-        self._go(self.listing.cursor + step * max(1, self.size.height - 2))
+        place = self._row_at(self._cursor_lines()[0] + step * max(1, self.size.height - 2))
+        self._go(place + step if place == self.listing.cursor else place)
 
     def action_end(self, last: bool) -> None:
         self._go(len(self.listing.shown) - 1 if last else 0)
@@ -115,14 +134,32 @@ class Table(ScrollView):
             return Strip.blank(self.size.width, self._style())
         if y == 0:
             return self._line([self._title(at) for at in range(len(self._widths))], _HEAD)
-        place = y - 1 + self.scroll_offset.y
+        line = y - 1 + self.scroll_offset.y
+        place = self._row_at(line)
         if place >= len(self.listing.shown):
             return Strip.blank(self.size.width, self._style())
         row = self.listing.shown[place]
         style = TONES[row.tone]
         if place == self.listing.cursor:
             style += _CURSOR
+        if self.listing.wraps:
+            return self._line(self._wrapped[place][line - self._tops[place]], style)
         return self._line([text_of(cell) for cell in row.cells], style)
+
+    def _row_at(self, line: int) -> int:
+        return bisect_right(self._tops, line) - 1
+
+    def _cursor_lines(self) -> tuple[int, int]:
+        """Returns the first line of the cursor's row, and the line behind its last."""
+        if not self.listing.shown:
+            return 0, 0
+        return self._tops[self.listing.cursor], self._tops[self.listing.cursor + 1]
+
+    def _room(self) -> int:
+        return max(1, self.size.height - 1)
+
+    def _scroll(self, top: int) -> None:
+        self.scroll_to(y=top, animate=False, immediate=True, force=True)
 
     def _style(self) -> Style:
         if self._plain is None:
@@ -139,11 +176,11 @@ class Table(ScrollView):
         self.post_message(self.Sorted())
 
     def _keep_in_sight(self) -> None:
-        place, top, room = self.listing.cursor, self.scroll_offset.y, max(1, self.size.height - 1)
-        if place < top:
-            self.scroll_to(y=place, animate=False, immediate=True, force=True)
-        elif place >= top + room:
-            self.scroll_to(y=place - room + 1, animate=False, immediate=True, force=True)
+        first, end = self._cursor_lines()
+        lowest, highest = sorted((end - self._room(), first))
+        top = min(max(self.scroll_offset.y, lowest), highest)
+        if top != self.scroll_offset.y:
+            self._scroll(top)
 
     def _title(self, at: int) -> str:
         title = self.listing.columns[at].title
@@ -151,7 +188,7 @@ class Table(ScrollView):
             return title
         return title[: max(0, self._widths[at] - 1)] + ("↓" if self.listing.descending else "↑")
 
-    def _line(self, texts: list[str], style: Style) -> Strip:
+    def _line(self, texts: Sequence[str], style: Style) -> Strip:
         parts = []
         for text, width, column in zip(texts, self._widths, self.listing.columns, strict=True):
             if not width:

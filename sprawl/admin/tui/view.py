@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import ClassVar, Final
+from typing import ClassVar
 
 from sprawl.admin.http_api import A
 from sprawl.admin.session import Session
-from sprawl.admin.tui.listing import Column, Row, Tone, header, text_of
+from sprawl.admin.tui.listing import Column, Row, Tone, header
 from sprawl.admin.tui.survey import Survey
 from sprawl.operations.group_lags import GroupLagSummary
 from sprawl.operations.layout import Placed
@@ -155,6 +155,8 @@ class View:
     """Seconds between two looks."""
     follows: ClassVar[bool] = False
     """New rows come at the end."""
+    wraps: ClassVar[bool] = False
+    """True if long cells take several lines. Otherwise they are cut."""
     empty: str = "nothing to show"
     profile: str | None = None
     """Profile of another cluster, to which the screens change with this view."""
@@ -182,13 +184,11 @@ class View:
         return ()
 
 
-_WIDE: Final = 62
-
-
 class OneRowView(View):
     """A row of a listing whose cells are too long for a line: each in full, folded."""
 
     every = 3600.0
+    wraps = True
     columns = header("", "")
 
     def __init__(self, name: str, columns: Sequence[Column], row: Row, command: str) -> None:
@@ -198,11 +198,5 @@ class OneRowView(View):
         self.command = command
 
     async def look(self, access: ClusterAccess) -> ViewContent:
-        rows = []
-        for title, cell in zip(self._titles, self._row.cells, strict=True):
-            words = text_of(cell)
-            rows += [
-                Row(f"{title}{at}", ("" if at else title, words[at : at + _WIDE]))
-                for at in range(0, max(1, len(words)), _WIDE)
-            ]
-        return ViewContent(tuple(rows))
+        cells = zip(self._titles, self._row.cells, strict=True)
+        return ViewContent(tuple(Row(title, (title, cell)) for title, cell in cells))

@@ -12,6 +12,7 @@ from textual.widgets import Static
 from sprawl.admin.session import Target
 from sprawl.admin.tui.app import AdminApp
 from sprawl.admin.tui.screen import ViewScreen
+from sprawl.admin.tui.table import Table
 
 
 class Hands:
@@ -36,6 +37,12 @@ class Hands:
     def told(self) -> str:
         """Returns the notifications so far."""
         return "\n".join(each.message for each in self.app._notifications)
+
+    @property
+    def drawn(self) -> list[str]:
+        """Returns the lines of the table, as the terminal shows them."""
+        table = self.screen.query_one(Table)
+        return [table.render_line(y).text.rstrip() for y in range(table.size.height)]
 
     def text(self, name: str) -> str:
         return str(self.app.screen.query_one(name, Static).content)

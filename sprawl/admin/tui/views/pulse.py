@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Final
 
 from sprawl.admin.client_settings import load
@@ -16,11 +16,13 @@ from sprawl.contract.alerts import Alert
 from sprawl.contract.diagnosis import Finding, Level
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.kinds import brokers_named
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import events
 from sprawl.operations.layout import Placed, leaders
-from sprawl.operations.listings import describe_cluster
+from sprawl.operations.listings import registered_brokers
 from sprawl.operations.quorum import describe_quorum
+from sprawl_protocol.messages import DescribeClusterBroker
 
 _HOTTEST: Final = 50
 
@@ -35,8 +37,12 @@ class PulseView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rates = access.survey.rates
-        placed, _, cluster, alerts = await asyncio.gather(
-            access.layout(), access.ends(), describe_cluster(access.session), _alerts(access)
+        placed, _, (controller, brokers), silent, alerts = await asyncio.gather(
+            access.layout(),
+            access.ends(),
+            registered_brokers(access.session),
+            access.survey.silent.get(access.session),
+            _alerts(access),
         )
         internal = {place.topic for place in placed if place.internal}
         whole = rates.whole(without=internal)
@@ -46,7 +52,7 @@ class PulseView(View):
         for part, rate in rates.hottest(_HOTTEST, without=internal):
             name, share = f"{part[0]}-{part[1]}", f"{100 * rate / now:.0f} %"
             rows.append(Row(name, (name, str(led_by.get(part, "-")), rate, share, spark(rates.of(part), 30))))
-        notes = (_health(placed, cluster.controller, len(cluster.brokers)), alerts)
+        notes = (health_note(placed, controller, brokers, silent), alerts)
         title = (
             f"records a second: {now:,.0f} now, {max(whole):,.0f} at most" if whole else "records a second: measuring"
         )
@@ -56,21 +62,37 @@ class PulseView(View):
         return PartitionsView(row.key.rpartition("-")[0])
 
 
-def _health(placed: Sequence[Placed], controller: int, brokers: int) -> Note:
+def health_note(
+    placed: Sequence[Placed], controller: int, brokers: Sequence[DescribeClusterBroker], silent: Collection[int]
+) -> Note:
+    """Older Kafka brokers do not list fenced brokers, so a replica on an unlisted broker counts as down, too."""
+    active = {broker.broker_id for broker in brokers if not broker.is_fenced}
+    known = {broker.broker_id for broker in brokers}.union(*(partition.replicas for partition in placed))
+    down = known - active
+    hung = active.intersection(silent)
     offline = sum(each.leader < 0 for each in placed)
     thin = sum(len(each.in_sync) < len(each.replicas) for each in placed)
     own = [partition for partition in placed if not partition.internal]
     topics = len({partition.topic for partition in own})
-    told = f"brokers {brokers}, topics {topics:,}, partitions {len(own):,}"
+    told = f"brokers {len(active - hung)} of {len(known)}" if down or hung else f"brokers {len(known)}"
+    told += f", topics {topics:,}, partitions {len(own):,}"
     if (offline or thin) and len(own) < len(placed):  # the faults count internal partitions too
         told += f" and {len(placed) - len(own):,} internal"
+    faults = []
+    if down:
+        faults.append(f"{brokers_named(down)} {'is' if len(down) == 1 else 'are'} down")
+    if hung:
+        faults.append(f"no answer from {brokers_named(hung)}")
     if controller < 0:
-        return Note("health", f"no controller; {told}", Tone.BAD)
+        faults.append("no controller")
     if offline:
-        return Note("health", f"{offline:,} without a leader, {thin:,} under-replicated; {told}", Tone.BAD)
+        faults.append(f"{offline:,} without a leader")
+    tone = Tone.BAD if faults else Tone.WARNING
     if thin:
-        return Note("health", f"{thin:,} under-replicated; {told}", Tone.WARNING)
-    return Note("health", f"all in sync; {told}", Tone.GOOD)
+        faults.append(f"{thin:,} under-replicated")
+    if not faults:
+        return Note("health", f"all in sync; {told}", Tone.GOOD)
+    return Note("health", f"{', '.join(faults)}; {told}. :doctor has the next step", tone)
 
 
 async def _alerts(access: ClusterAccess) -> Note:
@@ -97,7 +119,8 @@ class DoctorView(View):
     name = "doctor"
     command = "cluster doctor"
     every = 10.0
-    columns = header("LEVEL", "CHECK", "SUBJECT", "FINDING", "(REMEDY)")
+    wraps = True
+    columns = header("LEVEL", "CHECK", "FINDING")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         findings = diagnose(await access.survey.facts.get(access.session))
@@ -107,12 +130,12 @@ class DoctorView(View):
         rows += [_finding_row(finding) for finding in findings if finding.level is Level.OK]
         return ViewContent(tuple(rows))
 
-    def open(self, row: Row) -> View:
-        return OneRowView("finding", self.columns, row, self.command)
-
 
 def _finding_row(finding: Finding, indent: str = "") -> Row:
-    cells = finding.level, indent + finding.check, finding.subject, finding.cause, finding.remedy or ""
+    text = f"{finding.title}: {finding.cause}" if finding.subjects else finding.cause
+    if finding.remedy:
+        text += f"\nNext: {finding.remedy}"
+    cells = finding.level, indent + finding.check, text
     return Row(f"{finding.check} {finding.subject} {finding.cause}", cells, _TONES[finding.level])
 
 
