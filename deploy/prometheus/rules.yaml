@@ -86,7 +86,7 @@ groups:
         for: 0s
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} keeps refusing the records of a producer: sprawl-admin alert list names the client"
+          summary: "{{ $labels.instance }} keeps refusing a producer or its records: sprawl-admin alert list names the client"
       - alert: SprawlProducerChurn
         expr: >-
           sprawl_harmful_clients{harm="producers"} > 0

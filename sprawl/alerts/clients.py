@@ -93,12 +93,14 @@ def client_throttled(watch: WatchedNode) -> Conditions:
     "SprawlProducerRefused",
     Level.WARNING,
     expr='sprawl_harmful_clients{harm="refused"} > 0',
-    summary="$instance keeps refusing the records of a producer: sprawl-admin alert list names the client",
+    summary="$instance keeps refusing a producer or its records: sprawl-admin alert list names the client",
     wording="{cause}; {step}{run}",
 )
 def producer_refused(watch: WatchedNode) -> Conditions:
-    """A topic keeps refusing the records of a client, and a retry does not help. The alert names the client, the
-    error and the setting. The records are lost unless the application keeps them."""
+    """A topic keeps refusing the records of a client, or a coordinator its transactions, and a retry does not help.
+    For example, two producers with one `transactional.id` fence each other again and again; one restart raises no
+    alert. The alert names the client, the error and the setting. The records are lost unless the application keeps
+    them."""
     return watch.harm[HarmKind.REFUSED]
 
 

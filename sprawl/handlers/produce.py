@@ -222,6 +222,8 @@ class ProduceHandlers(ApiHandlers):
                     answer.refuse_batch(error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
                     self._harm.refused(context, name, error, context.software_name)
+                    if request.transactional_id is not None and not is_import:
+                        self._harm.producer_refused(context, request.transactional_id, error.code)
                 else:
                     answer.batches.append(appended)
         if batches == 1 and records:

@@ -57,8 +57,15 @@ class ProducerHandlers(ApiHandlers):
     # Kafka's schema has version 6, which it calls unstable and does not announce.
     @api(ApiKey.INIT_PRODUCER_ID, served_by=CoordinatorOfTransaction(), announced_to=5, access=Access.PER_ITEM)
     async def init_producer_id(self, context: RequestContext, request: InitProducerIdRequest) -> InitProducerIdResponse:
-        if request.transactional_id is not None:
-            return await self._init_transactional(context, request, request.transactional_id)
+        try:
+            if request.transactional_id is not None:
+                return await self._init_transactional(context, request, request.transactional_id)
+            return await self._init_idempotent(context)
+        except ApiError as refusal:
+            self._harm.producer_refused(context, request.transactional_id or "", refusal.code)
+            raise
+
+    async def _init_idempotent(self, context: RequestContext) -> InitProducerIdResponse:
         may = self._authorizer  # KIP-679: whoever may write somewhere may do so idempotently
         if not may.authorize_any(context, Operation.WRITE, ResourceType.TOPIC):
             check_access(may, context, Operation.IDEMPOTENT_WRITE, CLUSTER)

@@ -24,6 +24,7 @@ from sprawl.handlers.served_by import CoordinatorOfTransaction, CoordinatorsOfTr
 from sprawl.internal_topics.keyed_log import TransactionalProducer, TransactionEnd
 from sprawl.metadata.image import INTERNAL_TOPICS, MetadataImage
 from sprawl.partitions.waiting import Commit
+from sprawl.reporting.client_harm import ClientHarm
 from sprawl.routing.router import Router
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import (
@@ -93,7 +94,9 @@ class TransactionHandlers(ApiHandlers):
         offsets: CoordinatorTopic[Any],
         image: Callable[[], MetadataImage],
         authorizer: Authorizer,
+        harm: ClientHarm,
     ) -> None:
+        self._harm = harm
         self._coordinator = coordinator
         self._offsets = offsets
         self._image = image
@@ -117,6 +120,7 @@ class TransactionHandlers(ApiHandlers):
                 topics=request.v3_and_below_topics,
             )
             outcome = await self._add_for_client(context, addition)
+            self._count_refusals(context, addition.transactional_id, outcome)
             results = _results((partition.topic, partition.partition, code) for partition, code in outcome.items())
             return AddPartitionsToTxnResponse(results_by_topic_v3_and_below=results)
         if context.peer is None and not self._authorizer.authorize(context, Operation.CLUSTER_ACTION, CLUSTER):
@@ -126,6 +130,13 @@ class TransactionHandlers(ApiHandlers):
             *(self._add_for_node(addition, may_wait=alone) for addition in request.transactions)
         )
         return AddPartitionsToTxnResponse(results_by_transaction=list(answers))
+
+    def _count_refusals(self, context: RequestContext, transactional_id: str, outcome: Outcome) -> None:
+        for code in set(outcome.values()):
+            self._harm.producer_refused(context, transactional_id, code)
+        for partition, code in outcome.items():
+            if code is ErrorCode.TOPIC_AUTHORIZATION_FAILED:
+                self._harm.refused(context, partition.topic, ApiError(code, ""))
 
     async def _add_for_client(self, context: RequestContext, addition: AddPartitionsToTxnTransaction) -> Outcome:
         image = self._image()
@@ -217,6 +228,7 @@ class TransactionHandlers(ApiHandlers):
                 request.transactional_id, identity, frozenset({partition}), TransactionProtocol.V1
             )
         except ApiError as refusal:
+            self._harm.producer_refused(context, request.transactional_id, refusal.code)
             return AddOffsetsToTxnResponse(error_code=int(_known_to(context.api_version, refusal.code)))
         return AddOffsetsToTxnResponse()
 
@@ -234,6 +246,7 @@ class TransactionHandlers(ApiHandlers):
                 commit=request.committed,
             )
         except ApiError as refusal:
+            self._harm.producer_refused(context, request.transactional_id, refusal.code)
             return EndTxnResponse(error_code=int(_known_to(context.api_version, refusal.code)))
         return EndTxnResponse(producer_id=following.producer_id, producer_epoch=following.epoch)
 

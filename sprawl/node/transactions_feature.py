@@ -64,7 +64,7 @@ class TransactionsFeature(NodeFeature):
                 lambda: node.runtime.clock.agreed_ms() - node.present().producer_id_expiration_ms,
                 node.listeners.harm,
             ),
-            TransactionHandlers(coordinator, groups.topic, node.image, access),
+            TransactionHandlers(coordinator, groups.topic, node.image, access, node.listeners.harm),
             TransactionMarkerHandlers(router, groups.coordinator, access),
         )
 

@@ -1,5 +1,5 @@
-"""Names clients that harm themselves or the node: refused records, a producer or a connection for each request, a
-certificate that expires.
+"""Names clients that harm themselves or the node: refused records or transactions, a producer or a connection for each
+request, a certificate that expires.
 
 Only such events are counted, so a batch that is appended costs nothing here. Clients are told apart by user and host,
 because many libraries put a number into the client id of each new producer. No I/O and no clock.
@@ -49,7 +49,17 @@ _REFUSALS: Final[Mapping[ErrorCode, str]] = {
     ErrorCode.INVALID_REQUIRED_ACKS: "set acks to all, 1 or 0",
     ErrorCode.UNSUPPORTED_COMPRESSION_TYPE: "upgrade the producer, or change its compression.type",
 }
-"""The next step for each refusal that a retry does not cure."""
+"""The next step for each refusal of a topic that a retry does not cure."""
+_PRODUCER_REFUSALS: Final[Mapping[ErrorCode, str]] = {
+    ErrorCode.PRODUCER_FENCED: "give each running producer a transactional.id of its own. If only one has this id, its "
+    "transactions time out: raise its transaction.timeout.ms",
+    ErrorCode.INVALID_TRANSACTION_TIMEOUT: "lower the producer's transaction.timeout.ms, or raise "
+    "transaction.max.timeout.ms of the brokers",
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: "allow this user to write to its transactional id with an ACL",
+    ErrorCode.GROUP_AUTHORIZATION_FAILED: "allow this user to read the group whose offsets it commits with an ACL",
+    ErrorCode.CLUSTER_AUTHORIZATION_FAILED: "allow this user to write to its topics with an ACL",
+}
+"""The same for refusals of the producer itself, by a transaction coordinator."""
 
 
 class HarmKind(StrEnum):
@@ -74,6 +84,7 @@ class _HarmKey(NamedTuple):
     host: str
     topic: str = ""
     code: ErrorCode = ErrorCode.NONE
+    transactional_id: str = ""
 
 
 @dataclass(slots=True)
@@ -115,6 +126,15 @@ class ClientHarm:
             counts = self._count(HarmKind.REFUSED, client, topic[:_LONGEST_TEXT], refusal.code)
             counts.may_have_stopped = software == _STOPS_AT_A_REFUSAL
 
+    def producer_refused(self, client: ProducingClient, transactional_id: str, code: ErrorCode) -> None:
+        """Counts a refused producer id, or a refused step of a transaction.
+
+        Fencing counts for each id, because a rolling restart fences each of a host's producers once."""
+        if code in (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH):
+            self._count(HarmKind.REFUSED, client, "", ErrorCode.PRODUCER_FENCED, transactional_id[:_LONGEST_TEXT])
+        elif code in _PRODUCER_REFUSALS:
+            self._count(HarmKind.REFUSED, client, "", code)
+
     def new_producer(self, client: ProducingClient) -> None:
         self._count(HarmKind.PRODUCERS, client)
 
@@ -134,9 +154,14 @@ class ClientHarm:
             self._certificates[key] = _SeenCertificate(client.client_id[:_LONGEST_TEXT], expires, warns_from, now)
 
     def _count(
-        self, kind: HarmKind, client: ProducingClient, topic: str = "", code: ErrorCode = ErrorCode.NONE
+        self,
+        kind: HarmKind,
+        client: ProducingClient,
+        topic: str = "",
+        code: ErrorCode = ErrorCode.NONE,
+        transactional_id: str = "",
     ) -> _HarmCounts:
-        key = _HarmKey(kind, str(client.principal), client.client_host, topic, code)
+        key = _HarmKey(kind, str(client.principal), client.client_host, topic, code, transactional_id)
         counts = self._counts.pop(key, None) or _HarmCounts()
         self._counts[key] = counts
         if len(self._counts) > _MOST_CLIENTS:
@@ -156,7 +181,8 @@ class ClientHarm:
         for key, counts in list(self._counts.items()):
             total = counts.look(now)
             goes_on = len(counts.looks) >= _LOOKS and (key.kind is HarmKind.REFUSED or total >= _MANY)
-            if goes_on or total >= _FLOOD or (total and counts.may_have_stopped):
+            is_flood = total >= _FLOOD and not key.transactional_id  # one restart fences all batches in flight
+            if goes_on or is_flood or (total and counts.may_have_stopped):
                 harm[key.kind].append(_condition(key, counts, total))
             elif not total:
                 del self._counts[key]
@@ -185,6 +211,8 @@ def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveConditio
     if key.kind is HarmKind.CONNECTIONS:
         cause = f"{client} has opened and closed {total:,} connections in 5 minutes"
         return ActiveCondition(subject, total, cause, "keep one client for all requests")
+    if key.code in _PRODUCER_REFUSALS:
+        return _producer_condition(key, subject, client, total)
     batches = "1 batch" if total == 1 else f"{total:,} batches"
     cause = f"{key.topic} has refused {batches} of {client} in 5 minutes with {key.code.name}"
     if counts.may_have_stopped:
@@ -194,3 +222,13 @@ def _condition(key: _HarmKey, counts: _HarmCounts, total: int) -> ActiveConditio
         command = "sprawl-admin acl list"
     label = f"{key.topic}/{subject.name}/{key.code.name}"
     return ActiveCondition(subject, total, cause, _REFUSALS[key.code], command, label)
+
+
+def _producer_condition(key: _HarmKey, subject: Subject, client: str, total: int) -> ActiveCondition:
+    cause = f"{client} was refused {total:,} times in 5 minutes with {key.code.name}"
+    command = None if key.code is ErrorCode.INVALID_TRANSACTION_TIMEOUT else "sprawl-admin acl list"
+    if key.code is ErrorCode.PRODUCER_FENCED:
+        cause += f", under the transactional id {key.transactional_id}"
+        command = shlex.join(["sprawl-admin", "txn", "describe", key.transactional_id])
+    label = f"{key.transactional_id}/{subject.name}/{key.code.name}"
+    return ActiveCondition(subject, total, cause, _PRODUCER_REFUSALS[key.code], command, label)

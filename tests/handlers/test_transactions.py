@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.handlers.producers import ProducerHandlers
 from sprawl.handlers.transactions import TransactionHandlers
+from sprawl.reporting.client_harm import ClientHarm, HarmKind
 from sprawl.security.access import Operation
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -39,8 +40,11 @@ class Handlers:
 
     def __init__(self, it: TransactionCoordinating, denying: Denying | None = None) -> None:
         access = denying or Denying()
-        self.transactions = TransactionHandlers(it.coordinator, FakeOffsets(), lambda: it.image, access)
-        self.producers = ProducerHandlers(cast(Any, None), it.coordinator, cast(Any, None), access, lambda: 0)
+        self.harm = ClientHarm()
+        self.transactions = TransactionHandlers(it.coordinator, FakeOffsets(), lambda: it.image, access, self.harm)
+        self.producers = ProducerHandlers(
+            cast(Any, None), it.coordinator, cast(Any, None), access, lambda: 0, self.harm
+        )
         self.producer_id = self.epoch = -1
 
     async def init(self, version: int = 5, **fields: Any) -> ErrorCode:
@@ -213,3 +217,23 @@ async def test_two_phase_commit_is_refused() -> None:
         handlers = Handlers(it)
         assert await handlers.init(6, enable2_pc=True) is ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
         assert await handlers.init(6, keep_prepared_txn=True) is ErrorCode.UNSUPPORTED_VERSION
+
+
+@pytest.mark.parametrize(("restarts", "count"), [(1, 0), (3, 1)])
+@pytest.mark.parametrize("step", ["add", "end", "init"])
+@on_virtual_time
+async def test_a_producer_that_is_fenced_again_and_again_is_named(step: str, restarts: int, count: int) -> None:
+    async with TransactionCoordinating() as it:
+        handlers, rival = Handlers(it), Handlers(it)
+        for look in range(6):
+            if look < restarts:
+                await handlers.init()
+                await rival.init()
+                if step == "add":
+                    await handlers.add(3, ("t", 0))
+                elif step == "end":
+                    await handlers.end(1)
+                else:
+                    await handlers.init(producer_id=handlers.producer_id, producer_epoch=handlers.epoch)
+            named = handlers.harm.look(look * 10, 0)[HarmKind.REFUSED]
+        assert [condition.command for condition in named] == [f"sprawl-admin txn describe {ID}"] * count

@@ -65,6 +65,25 @@ def test_refusals_are_named_if_they_go_on_and_a_retry_does_not_help(code: ErrorC
     assert all("client shop" in text and "max.message.bytes" in text and "quote" not in text for text in named)
 
 
+def test_a_rolling_restart_fences_many_producers_without_harm() -> None:
+    harm = ClientHarm()
+    for look in range(30):
+        for _ in range(6000 if look == 0 else 1):
+            harm.producer_refused(client(), f"job-{look}", ErrorCode.INVALID_PRODUCER_EPOCH)
+        assert not texts(harm, look * 10)
+
+
+@pytest.mark.parametrize(
+    ("code", "count"), [(ErrorCode.INVALID_TRANSACTION_TIMEOUT, 1), (ErrorCode.CONCURRENT_TRANSACTIONS, 0)]
+)
+def test_lasting_refusals_of_a_coordinator_are_named_although_the_id_changes(code: ErrorCode, count: int) -> None:
+    harm = ClientHarm()
+    for look in range(3):
+        harm.producer_refused(client(), f"job-{look}", code)
+        named = texts(harm, look * 10)
+    assert len(named) == count
+
+
 def test_one_refusal_is_named_if_the_library_then_stops_sending() -> None:
     harm = ClientHarm()
     harm.refused(client(), "photos", ApiError(ErrorCode.MESSAGE_TOO_LARGE, ""), "kafka-python")
