@@ -132,7 +132,7 @@ class ConsumerGroupConfig(GroupSettingChecks):
     sprawl_group_max_delay_ms: int = setting(
         LONG,
         900_000,
-        "Time that a group's oldest unread record may wait without a warning; -1: any time. A group's rhythm raises "
+        "Time that a group's oldest unread record may wait without a warning; -1: any time. Recurring delays raise "
         "it, and a group's `sprawl.max.delay.ms` replaces it.",
         at_least(-1),
     )

@@ -77,7 +77,7 @@ class VerdictCause(Struct, frozen=True):
 class MemberChangeKind(StrEnum):
     JOINED = "joined"
     LEFT = "left"
-    """The member has left in order."""
+    """The member has closed cleanly, and told the coordinator."""
     TIMED_OUT = "timed-out"
     """The coordinator has removed the member, as after a crash."""
     STOPPED_POLLING = "stopped-polling"

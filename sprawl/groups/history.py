@@ -52,6 +52,7 @@ class GroupHistory(Struct, frozen=True, omit_defaults=True):
     clients: tuple[ClientName, ...] = ()
     """The latest consumers."""
     pace: MemberPace | None = None
+    consumers_wanted: int | None = None
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,6 +26,7 @@ from sprawl.contract.cures import Cure, CureKind
 from sprawl.contract.diagnosis import Level, Subject, some_names
 from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import MemberChangeKind, SuspectOffsets, Verdict, VerdictCause, VerdictKind
+from sprawl.groups.health.departures import failed_at, has_generated_id, is_console_tool
 from sprawl.groups.health.facts import BEHIND_SECONDS, NEAR_OFFSETS, GroupFacts, MemberFacts, PartitionLag
 from sprawl.groups.health.known_causes import KnownCauses
 from sprawl.groups.health.member_stays import MemberStays, slow_window
@@ -49,12 +50,12 @@ _HOT_KEY_SHARE: Final = 0.5
 _SUSPECT_RECORDS: Final = 500
 """Records that a consumer handles between two commits, if it commits after each poll of Java's default size."""
 _MOST_SUSPECTS: Final = 20
-_NO_RHYTHM: Final = frozenset(
+_FAULT_KINDS: Final = frozenset(
     {VerdictKind.DENIED, VerdictKind.FENCED, VerdictKind.SLOW_POLL, VerdictKind.SESSION_EXPIRED, VerdictKind.CRASH_LOOP}
 )
 _DEPARTURES: Final = {
-    MemberChangeKind.LEFT: "left in order",
-    MemberChangeKind.TIMED_OUT: "vanished without leaving",
+    MemberChangeKind.LEFT: "closed cleanly",
+    MemberChangeKind.TIMED_OUT: "stopped sending heartbeats",
     MemberChangeKind.STOPPED_POLLING: "left after max.poll.interval.ms without progress",
 }
 
@@ -100,7 +101,7 @@ class TopicCase:
             self._refusals = list(self._known.refusals())
         self.has_moved = symptom.history.has_moved and not self._refusals
         self.is_retired = symptom.is_retired(facts) and not self._refusals
-        """True if no consumer is expected. A consumer that is refused often leaves in order, too."""
+        """True if no consumer is expected. A consumer that is refused often closes cleanly, too."""
         self._limit = None if self.is_retired else symptom.limit(facts)
 
     def _is_behind(self, part: PartitionProgress) -> bool:
@@ -153,13 +154,13 @@ class TopicCase:
             is_loss = given_up[1] and self.facts.limit_seconds is not None
         if causes:
             self._causes = tuple(causes)
-            self._symptom.had_fault |= any(cause.kind in _NO_RHYTHM for cause in causes)
+            self._symptom.had_fault |= any(cause.kind in _FAULT_KINDS for cause in causes)
             verdict = self._explained(Level.WARNING if is_loss else Level.ADVICE)
         else:
             verdict = self._unexplained(is_late)
         if is_late:
             limit = duration_text(self._limit or 0.0)
-            origin = MAX_DELAY if self._limit == self.facts.limit_seconds else "learned from its rhythm"
+            origin = MAX_DELAY if self._limit == self.facts.limit_seconds else "raised by its recurring delays"
             step = (
                 verdict.step or f"read the consumers' logs, or raise {MAX_DELAY} of the group if the delay is intended"
             )
@@ -211,16 +212,19 @@ class TopicCase:
         if not self.behind:
             return self.says(VerdictKind.IDLE, Level.OK, cause)
         cause += f": {self._backlog()}"
-        limit, step = self._symptom.limit(self.facts), None
-        if limit is not None and self._symptom.delay > limit:
-            cause += f". They are unread beyond the limit of {duration_text(limit)}, but "
-            if self.has_moved:
-                cause += "a move raises no warning"
-            else:
-                cause += f"a group that ran briefly or never warns only with a {MAX_DELAY} of its own"
-            if any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
-                step = f"records still arrive: if the group needs them, start a consumer of {self.topic}"
-        return self.says(VerdictKind.IDLE, Level.OK, cause, step)
+        limit = self._symptom.limit(self.facts)
+        if limit is None or self._symptom.delay <= limit or is_console_tool(self.group, self._symptom.history):
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
+        cause += f". They are unread beyond the limit of {duration_text(limit)}. This is no warning, because "
+        if self.has_moved:
+            cause += "the group reads other topics"
+        else:
+            cause += f"the group ran only briefly or never, and has no {MAX_DELAY} of its own"
+        if not any(part.lag.arrivals is not None and part.lag.arrivals.rates[0] for part in self.behind):
+            return self.says(VerdictKind.IDLE, Level.OK, cause)
+        step = f"records still arrive: start a consumer of {self.topic}, or delete the group if it is not used"
+        level = Level.OK if self.has_moved or has_generated_id(self.group) else Level.ADVICE
+        return self.says(VerdictKind.IDLE, level, cause, step)
 
     def _has_no_position(self) -> bool:
         return bool(self.members and self._records) and all(part.done is None for part in self.partitions)
@@ -304,7 +308,7 @@ class TopicCase:
         return VerdictCause(VerdictKind.PAUSED, cause, step, self.command("describe", "--members"), True, suspects)
 
     def _stopped(self, is_late: bool) -> VerdictCause | None:
-        """Returns None for a group that has left in order, and may return in time."""
+        """Returns None for a group that has closed cleanly, and may return in time."""
         departure = self._symptom.history.departure
         if not is_late and (departure is None or departure.kind not in FAULTS):
             return None
@@ -314,7 +318,12 @@ class TopicCase:
             cause = f"has no consumer of {self.topic}: the last one, client {departure.client} on {departure.host}, "
             cause += f"{_DEPARTURES[departure.kind]} {ago} ago"
         step = f"restart its consumers. If the stop is intended, raise {MAX_DELAY} of the group, or delete the group"
-        return VerdictCause(VerdictKind.STOPPED, cause, step)
+        lag = failed_at(self.group, self._symptom.history, [part.lag for part in self.partitions])
+        if lag is None:
+            return VerdictCause(VerdictKind.STOPPED, cause, step)
+        cause += f". A guess: it has failed, because it left without committing offset {lag.next_offset} of "
+        cause += f"{self.topic}-{lag.partition}, which had arrived before"
+        return VerdictCause(VerdictKind.STOPPED, cause, f"read that consumer's log, and {step}", is_guess=True)
 
     def _suspects(self, kind: VerdictKind, parts: Sequence[PartitionProgress]) -> tuple[SuspectOffsets, ...]:
         """Returns the records behind the commits. A broker cannot see which of them the consumer has handled."""

@@ -23,6 +23,8 @@ from sprawl.groups.history import MemberPace
 
 _STEP_SECONDS: Final = 55.0
 _CATCH_UP_SECONDS: Final = 300.0
+_UNSURE_SECONDS: Final = 180.0
+"""Time for which the figure does not fall after a failover. Until then, ages, members and arrivals may be missing."""
 _BUSY_PART: Final = 0.85
 """Part of its pace that a member should need for the arriving records."""
 _DOUBLES_MS: Final = 4 * 86_400_000
@@ -55,10 +57,13 @@ class _Throughput(NamedTuple):
 
 
 class ConsumerDemand:
-    def __init__(self, pace: MemberPace | None) -> None:
+    def __init__(self, pace: MemberPace | None, wanted: int | None) -> None:
+        """`pace` and `wanted` are those of the former coordinator."""
         self.pace = pace
-        self.wanted: int | None = None
+        self.wanted = wanted
         """None until a member has been busy."""
+        self._has_taken_over = pace is not None
+        self._unsure_until = -inf
         self._noted_at = -inf
         self._ends: dict[PartitionProgress, int] = {}
         self._marks: dict[str, _ReaderMark] = {}
@@ -66,6 +71,9 @@ class ConsumerDemand:
         """Throughput in the present backlog, before the latest members joined."""
 
     def note(self, facts: GroupFacts, cases: Sequence[TopicCase], verdicts: Sequence[Verdict]) -> None:
+        if self._has_taken_over or any(facts.unanswered.values()):
+            self._has_taken_over = False
+            self._unsure_until = facts.now + _UNSURE_SECONDS
         seconds = facts.now - self._noted_at
         if seconds < _STEP_SECONDS or (self.pace is None and not any(case.behind for case in cases)):
             return
@@ -103,7 +111,9 @@ class ConsumerDemand:
             wanted = present
         elif waiting:
             wanted = max(wanted, min(present, len(facts.members)))
-        self.wanted = max(min(wanted, most), 1)
+        wanted = max(min(wanted, most), 1)
+        if facts.now >= self._unsure_until or (self.wanted is not None and wanted > self.wanted):
+            self.wanted = wanted
 
     def added_to(self, verdict: Verdict, facts: GroupFacts) -> Verdict:
         """Returns the verdict with the numbers of present and wanted consumers."""

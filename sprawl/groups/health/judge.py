@@ -17,6 +17,7 @@ from sprawl.contract.fields import with_fields
 from sprawl.contract.verdicts import GroupMemberChange, MarkerRange, MemberChangeKind, Verdict
 from sprawl.groups.health.causes import REPEATED, RESTART_SECONDS, TopicCase
 from sprawl.groups.health.demand import ConsumerDemand
+from sprawl.groups.health.departures import failed_at
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupFacts, MemberJoined, PartitionLag, UnreadLoss
 from sprawl.groups.health.known_causes import KnownCauses
 from sprawl.groups.health.losses import LossCase, LossMemory
@@ -56,7 +57,7 @@ class GroupJudge:
         """`history` is that of the former coordinator."""
         self._group = group
         self.history = history or GroupHistory()
-        self.demand = ConsumerDemand(self.history.pace)
+        self.demand = ConsumerDemand(self.history.pace, self.history.consumers_wanted)
         self.stays = MemberStays()
         self.clients = dict.fromkeys(self.history.clients)
         """The present consumers and some earlier ones, the latest last."""
@@ -95,7 +96,8 @@ class GroupJudge:
         }
         if self._topics:
             topics = {name: memory.symptom.history for name, memory in islice(self._topics.items(), _MOST_TOPICS)}
-            self.history = GroupHistory(topics, tuple(self.clients)[-_MOST_CLIENTS:], self.demand.pace)
+            clients = tuple(self.clients)[-_MOST_CLIENTS:]
+            self.history = GroupHistory(topics, clients, self.demand.pace, self.demand.wanted)
         self._looked_at = facts.now
         return judgement
 
@@ -131,6 +133,8 @@ class GroupJudge:
             self._note_run_without_members(memory, facts)
         else:
             self._note_run(topic, memory, facts)
+        if memory.symptom.is_retired(facts) and failed_at(self._group, memory.symptom.history, lags):
+            memory.symptom.note_failure()
         case = TopicCase(self._group, topic, facts, memory.progress, self.stays, memory.symptom)
         lacks_ages = is_settling and any(lag.records and not (lag.unread and lag.unread.next_record) for lag in lags)
         memory.symptom.note_age(case.age, facts, is_certain=not lacks_ages and not facts.unanswered.get(topic))
@@ -151,7 +155,7 @@ class GroupJudge:
         return lags
 
     def _fails(self, topic: str, facts: GroupFacts, committed_at: float) -> bool:
-        """Returns True if the consumers lack commits because they fail. Tools that never commit leave in order."""
+        """Returns True if the consumers lack commits because they fail. Tools that never commit close cleanly."""
         if facts.journal and any(KnownCauses(self._group, topic, facts, SETTLING_SECONDS).refusals()):
             return True
         latest = self.stays.latest

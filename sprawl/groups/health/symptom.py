@@ -1,9 +1,9 @@
 """Measures the symptom that alerts: the delay of a group in one topic, against its limit.
 
     delay     the age of the oldest unread record, but no more than the time for which the group has been behind
-    limit     the group's own setting; or else the node's, raised by a rhythm
-    rhythm    a delay from which the group has lately recovered twice, without a fault
-    retired   no consumer is expected: the group ran briefly and left in order, or has moved to other topics
+    limit     the group's own setting; or else the node's, raised by a recurring delay
+    recurring a delay from which the group has lately recovered twice, without a fault
+    retired   no consumer is expected: the group ran briefly and closed cleanly, or has moved to other topics
 
 All that the next coordinator needs is in `history`.
 """
@@ -39,7 +39,7 @@ class TopicSymptom:
         self._run_began_ms = history.began_ms
         self.delay = 0.0
         self.had_fault = False
-        """True if the present delay has a cause that is no part of a rhythm, such as a crash loop."""
+        """True if the present delay has a cause that must not raise the limit, such as a crash loop."""
         self._peak = 0.0
 
     # Runs
@@ -64,6 +64,11 @@ class TopicSymptom:
 
     def note_departure(self, departure: GroupMemberChange) -> None:
         self.history = with_fields(self.history, departure=departure)
+
+    def note_failure(self) -> None:
+        """Notes that the last consumer has failed at a record. So it is a service, however briefly it ran."""
+        self.had_fault = True
+        self.history = with_fields(self.history, is_established=True)
 
     def note_other_topics(self, began_ms: int) -> None:
         """Notes that the group reads only other topics, the newest one since `began_ms`.

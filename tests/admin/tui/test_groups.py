@@ -46,7 +46,7 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     content = await view.look(access)
     (row,) = content.rows
     assert "2 min ago" in row.cells
-    assert content.notes[2].text.startswith("app@10.0.0.1 vanished")
+    assert content.notes[2].text.startswith("app@10.0.0.1 stopped sending heartbeats")
     assert "--from 7" in view.open(row).command
 
     resume = view.changes()[0]

@@ -87,7 +87,9 @@ class Application:
         self.subscription = "orders"
         self.troubles: list[tuple[float, Verdict]] = []
         """Verdicts that are warnings or advice."""
-        self._judge = GroupJudge("billing")
+        self.group = "billing"
+        self.client = "app"
+        self._judge = GroupJudge(self.group)
         self.change_coordinator()
 
     @property
@@ -95,14 +97,14 @@ class Application:
         return self._judge.history
 
     def change_coordinator(self) -> None:
-        self._judge = GroupJudge("billing", decode(*encode(HistoryRecord("billing", self.history))).history)
+        self._judge = GroupJudge(self.group, decode(*encode(HistoryRecord("billing", self.history))).history)
         self._wanted_keys: list[tuple[str, int]] = []
         self.events.clear()
 
     def join(self, speed: float = 1000.0, poll_seconds: float = 300.0, connection: int | None = None) -> ModelMember:
         number = next(self._numbers)
         member = ModelMember(
-            MemberFacts(f"m{number}", "app", f"/10.0.0.{number}", poll_seconds), connection or number, speed
+            MemberFacts(f"m{number}", self.client, f"/10.0.0.{number}", poll_seconds), connection or number, speed
         )
         self.members.append(member)
         if not self._kind.get("chooses_partitions"):
@@ -193,7 +195,8 @@ class Application:
             unread = None
             if seconds >= BEHIND_SECONDS or log.told or log.committed < log.start:
                 keys = log.keys if ("orders", index) in self._wanted_keys else None
-                unread = UnreadFacts(end, None, None, self._segment(log, offset), NextRecord(offset, 1, offset), keys)
+                record = NextRecord(offset, int(log.arrival(offset) * 1000), offset)
+                unread = UnreadFacts(end, None, None, self._segment(log, offset), record, keys)
                 unread = replace(unread, **log.told)
             lag = PartitionLag("billing", "orders", index, log.committed, end - offset, seconds, log.start, end)
             yield structs.replace(

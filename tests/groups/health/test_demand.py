@@ -107,6 +107,33 @@ def test_the_pace_survives_a_new_coordinator():
     assert app.run(2 * MINUTE).consumers_wanted == 4
 
 
+def test_the_figure_neither_vanishes_nor_falls_while_a_failover_hides_the_traffic():
+    outage = range(30 * MINUTE, 32 * MINUTE)
+    app = Application(*[lambda now: 0 if now in outage else 6] * 6)
+    assert scaled(app, 30)[-1] == 6
+    app.change_coordinator()
+    assert {app.run(10).consumers_wanted for _ in range(60)} == {6}
+
+
+def test_the_figure_falls_only_after_silent_leaders_have_answered_for_a_while():
+    app = Application(*[lambda now: 6 if now < 30 * MINUTE else 0] * 6)
+    scaled(app, 30)
+    app.unanswered = 2
+    app.run(10)
+    app.unanswered = 0
+    assert {app.run(10).consumers_wanted for _ in range(15)} == {6}
+    assert app.run(3 * MINUTE).consumers_wanted == 1
+
+
+def test_the_members_that_have_found_a_new_coordinator_are_not_the_figure():
+    app = Application(*[6] * 6)
+    scaled(app, 30)
+    app.change_coordinator()
+    for member in app.members[1:]:
+        app.leave(member, killed=True)
+    assert {app.run(10).consumers_wanted for _ in range(30)} == {6}
+
+
 def test_an_old_pace_counts_for_more(monkeypatch):
     monkeypatch.setattr("sprawl.groups.health.demand._DOUBLES_MS", HOUR * 1000)
     app = Application(*[2.5] * 12)

@@ -223,9 +223,9 @@ def test_an_idle_group_is_told_of_its_limit_but_not_of_a_distant_loss(moves: boo
         app.join(0)
     assert "limit" not in app.run(5 * MINUTE).cause
     verdict = app.run(15 * MINUTE)
-    assert names(verdict, "beyond the limit", "move" if moves else "sprawl.max.delay.ms")
+    assert names(verdict, "beyond the limit", "other topics" if moves else "sprawl.max.delay.ms")
     assert (app.warnings, "soonest" in verdict.cause, verdict.loses_in_seconds is None) == ([], False, moves)
-    for others, levels in (([], [Level.ADVICE]), ([running(1).run(MINUTE)], [])):
+    for others, levels in (([], [Level.ADVICE]), ([running(1).run(MINUTE)], [] if moves else [Level.ADVICE])):
         findings = check_verdicts(SimpleNamespace(alerts=(), verdicts=[verdict, *others]))
         assert [finding.level for finding in findings] == levels
 

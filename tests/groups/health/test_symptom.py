@@ -69,7 +69,7 @@ def test_a_short_life_or_a_move_is_no_dead_service(moves: bool) -> None:
     app.run(MINUTE)
     app.change_coordinator()
     assert app.run(HOUR).last_departure.kind is MemberChangeKind.LEFT
-    assert not app.troubles
+    assert {verdict.level for _, verdict in app.troubles} == (set() if moves else {Level.ADVICE})
 
 
 @pytest.mark.parametrize(
@@ -141,7 +141,7 @@ def test_only_a_second_recovery_raises_the_limit_and_never_an_own_one(has_own_li
     assert app.verdict.limit_seconds == pytest.approx(app.limit if has_own_limit else 1.25 * HOUR, rel=0.01)
 
 
-def test_outages_with_a_fault_are_no_rhythm() -> None:
+def test_outages_with_a_fault_do_not_raise_the_limit() -> None:
     app = service()
     app.journal = [fact(ClientFactKind.DENIED)]
     for _ in range(2):

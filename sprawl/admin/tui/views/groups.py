@@ -48,8 +48,8 @@ _TYPE: Final = 6
 """Place of a group's type in its row."""
 _LEVEL_TONES: Final = {Level.WARNING: Tone.BAD, Level.UNKNOWN: Tone.WARNING, Level.ADVICE: Tone.WARNING}
 _DEPARTURES: Final = {
-    MemberChangeKind.LEFT: "left in order",
-    MemberChangeKind.TIMED_OUT: "vanished without leaving",
+    MemberChangeKind.LEFT: "closed cleanly",
+    MemberChangeKind.TIMED_OUT: "stopped sending heartbeats",
     MemberChangeKind.STOPPED_POLLING: "stopped polling",
 }
 _CURE_KEYS: Final[Mapping[str, tuple[str, str]]] = {
