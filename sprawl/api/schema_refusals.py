@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
-from sprawl.contract.fields import with_fields
 from sprawl.contract.topic_activity import SCHEMA_REFUSALS, TopicRefusals
 from sprawl.contract.topics import OneTopic
 from sprawl.validation.refusals import without_content
@@ -20,5 +19,5 @@ class SchemaRefusalRoutes(HttpRoutes):
             call.silent.update(answers.silent)
         refusals = sorted(answers.rows(), key=lambda refusal: -refusal.latest)
         if not all(self._cluster.readers.sees_all(call.caller, name) for name in {topic, *guarding}):
-            refusals = [with_fields(refusal, reason=without_content(refusal.reason)) for refusal in refusals]
+            refusals = [without_content(refusal) for refusal in refusals]
         return TopicRefusals(bool(guarding), refusals)

@@ -52,9 +52,10 @@ class SchemaRefusal(Struct, frozen=True):
     reason: Annotated[str, "Fault of the first wrong record of a batch. Only readers without a mask get its place."]
     records: Annotated[int, "Wrong records in all such batches."]
     latest: Annotated[int, "Milliseconds since 1970."]
+    summary: Annotated[str | None, "`reason` without any content of the record; null from a node before 0.5.0."] = None
 
 
-class NodeSchemaRefusal(SchemaRefusal, frozen=True):
+class NodeSchemaRefusal(SchemaRefusal, frozen=True, kw_only=True):
     node: Annotated[int, "Node that has refused the records."]
 
 

@@ -13,7 +13,6 @@ from sprawl.schemas.decoded_size import TooManyValues
 from sprawl.schemas.errors import NotFramed, SchemaError, SlowPattern
 from sprawl.schemas.framing import Framed, RecordPart, SchemaId, headers_of, unframe
 from sprawl.schemas.topic_subjects import TopicPart
-from sprawl.validation.refusals import MISFIT
 from sprawl_protocol.records import Record
 
 _LONGEST_REASON: Final = 500
@@ -50,12 +49,24 @@ class SchemaVerdict:
     """Protobuf messages whose subjects have the schema. None: all."""
 
 
+class FaultReason(NamedTuple):
+    summary: str
+    """Has no content of the record, so that logs and users with a mask may get it."""
+    excerpt: str = ""
+    """The place of the fault. Names of fields and keys of maps are content, too."""
+
+    def __str__(self) -> str:
+        return f"{self.summary}: {self.excerpt}"[:_LONGEST_REASON] if self.excerpt else self.summary[:_LONGEST_REASON]
+
+
 class RecordFault(NamedTuple):
     batch_index: int
     part: str
     subject: str
-    reason: str
-    """May have names of fields and keys of maps from the record: see `without_content`."""
+    reason: FaultReason
+
+    def without_content(self) -> RecordFault:
+        return self._replace(reason=FaultReason(self.reason.summary))
 
     @property
     def message(self) -> str:
@@ -97,13 +108,13 @@ def _fault_of(
     rule: SchemaRule,
     verdicts: Mapping[SchemaUse, SchemaVerdict],
     inspection: Inspection,
-) -> tuple[str, str] | None:
+) -> tuple[str, FaultReason] | None:
     """Returns the subject and the reason."""
     part = RecordPart(rule.part)
     record = item.beginning if isinstance(item, LeftOut) else item
     if record is None or (isinstance(item, LeftOut) and rule.checks_content and part is RecordPart.VALUE):
         assert isinstance(item, LeftOut), "all other records are whole"
-        return SchemaUse(topic, rule, None).subject(), f"its content cannot be checked: {item.problem}"
+        return SchemaUse(topic, rule, None).subject(), FaultReason(f"its content cannot be checked: {item.problem}")
     stored = record.key if part is RecordPart.KEY else record.value
     if stored is None:
         return None
@@ -114,27 +125,29 @@ def _fault_of(
         framed = Framed(0, bytes(stored))
         use = SchemaUse(topic, rule, None)
         if not rule.checks_content or rule.strategy is not SubjectStrategy.TOPIC:
-            return use.subject(), "it has no schema id: send it with a serializer of the schema registry"
+            return use.subject(), FaultReason("it has no schema id: send it with a serializer of the schema registry")
     inspection.used.add(use)
     verdict = verdicts.get(use)
-    reason = "" if verdict is None else verdict.refusal or _content_problem(framed, verdict, inspection)
+    reason = None if verdict is None else _reason_of(framed, verdict, inspection)
     if verdict is None or (reason and use.schema is None):
         inspection.in_doubt.add(use)
-    return (verdict.subject, reason[:_LONGEST_REASON]) if verdict is not None and reason else None
+    return (verdict.subject, reason) if verdict is not None and reason else None
 
 
-def _content_problem(framed: Framed, verdict: SchemaVerdict, inspection: Inspection) -> str:
+def _reason_of(framed: Framed, verdict: SchemaVerdict, inspection: Inspection) -> FaultReason | None:
+    if verdict.refusal:
+        return FaultReason(verdict.refusal)
     if verdict.codec is None:
-        return ""
+        return None
     try:
         message = verdict.codec.check(framed)
     except SlowPattern as problem:
         inspection.is_slow = True
-        return str(problem)
+        return FaultReason(str(problem))
     except TooManyValues as problem:
-        return f"its content cannot be checked: {problem}"
+        return FaultReason(f"its content cannot be checked: {problem}")
     except SchemaError as problem:
-        return f"{MISFIT}: {problem}"
+        return FaultReason("it does not fit its schema", str(problem)[:_LONGEST_REASON])
     if verdict.messages is not None and message not in verdict.messages:
-        return f"it is a {message}, whose subject does not have schema {framed.schema}"
-    return ""
+        return FaultReason(f"it is a {message}, whose subject does not have schema {framed.schema}")
+    return None

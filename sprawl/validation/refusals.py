@@ -6,20 +6,18 @@ from collections import Counter, OrderedDict
 from typing import Final
 
 from sprawl.contract.fields import with_fields
-from sprawl.contract.topic_activity import SchemaRefusal
+from sprawl.contract.topic_activity import NodeSchemaRefusal, SchemaRefusal
 
 _REASONS_OF_TOPIC: Final = 20
 _MOST_TOPICS: Final = 1000
 _MOST_COUNTERS: Final = 1000
 _OTHER: Final = ("other", "other")
-MISFIT: Final = "it does not fit its schema"
-"""The words of a reason behind which it may quote the record."""
+_WITHHELD: Final = "the reason may quote the record, and is shown once the refusing node is upgraded"
 
 
-def without_content(reason: str) -> str:
-    """Returns a reason for the log, and for users who may not see all of the record. Names of fields and keys of maps
-    are content, too."""
-    return "".join(reason.partition(MISFIT)[:2])
+def without_content(refusal: NodeSchemaRefusal) -> NodeSchemaRefusal:
+    """Returns the refusal for users who may not see all of the record."""
+    return with_fields(refusal, reason=refusal.summary or _WITHHELD)
 
 
 class SchemaRefusals:

@@ -25,7 +25,7 @@ from sprawl.schemas.errors import RegistryError
 from sprawl.validation.inspection import Inspection, RecordFault, SchemaUse, SchemaVerdict, inspect_records
 from sprawl.validation.leading_ids import leading_ids
 from sprawl.validation.produced_batch import ProducedBatch
-from sprawl.validation.refusals import SchemaRefusals, without_content
+from sprawl.validation.refusals import SchemaRefusals
 from sprawl.validation.subjects import SubjectLookup
 from sprawl.wire.dispatch import RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, RecordsRefused
@@ -139,14 +139,19 @@ class SchemaValidator:
 
     def _refusal(self, topic: str, client: RequestContext, faults: Sequence[RecordFault]) -> RecordsRefused:
         first = faults[0]
-        reason = f"{first.part}: {first.reason}"
-        now_ms = self._runtime.clock.wall_ms()
-        principal = str(client.principal)
-        self._refusals.note(
-            topic,
-            SchemaRefusal(client.client_id, principal, client.client_host, first.subject, reason, len(faults), now_ms),
+        public = first.without_content()
+        refusal = SchemaRefusal(
+            client_id=client.client_id,
+            principal=str(client.principal),
+            host=client.client_host,
+            subject=first.subject,
+            reason=f"{first.part}: {first.reason}",
+            summary=f"{public.part}: {public.reason}",
+            records=len(faults),
+            latest=self._runtime.clock.wall_ms(),
         )
-        self._warn(topic, client, without_content(first.message))
+        self._refusals.note(topic, refusal)
+        self._warn(topic, client, public.message)
         reasons = {fault.batch_index: fault.message for fault in faults[:_MOST_REASONS]}
         return RecordsRefused(
             ErrorCode.INVALID_RECORD, first.message, tuple(fault.batch_index for fault in faults), reasons

@@ -7,11 +7,13 @@ import json
 import pytest
 
 from sprawl.api.decoded_records import DecodedTexts, settings_of
+from sprawl.contract.topic_activity import NodeSchemaRefusal
 from sprawl.operations.record_schemas import RecordSchemas
 from sprawl.reading.reader import RecordReader
 from sprawl.reading.record_matching import RecordMatcher
 from sprawl.reading.topic_mask import TopicMask
 from sprawl.schemas.record_filter import RecordFilter
+from sprawl.validation.refusals import without_content
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 from tests.api.asked import RESTRICTED, asked
@@ -55,6 +57,11 @@ async def test_refusals_name_keys_of_maps_only_to_readers_without_a_mask(tmp_pat
             assert refusal["reason"] == "value: it does not fit its schema"
     assert "refused" in caplog.text
     assert "cards" not in caplog.text
+
+
+def test_the_reason_of_an_older_node_is_withheld_from_readers_with_a_mask():
+    refusal = NodeSchemaRefusal("till", "User:ann", "host", "t-value", "value: cards.4111 is no integer", 1, 0, node=1)
+    assert "4111" not in repr(without_content(refusal))
 
 
 def test_records_say_why_if_the_registry_is_slow_or_silent():
