@@ -433,6 +433,18 @@ def test_each_trouble_is_named_with_its_remedy(page: Browser) -> None:
         page.shows("Search in this view")
 
 
+def test_the_help_on_lag_is_a_link_away_and_shows_each_column(page: Browser) -> None:
+    with served(PretendedCluster()) as url:
+        page.resize(1440, 900)
+        page.open(f"{url}/console/#/help/a-consumer-is-behind")
+        page.click(".manual p a", "My consumer is behind")
+        page.shows("Skip a record", "next step")
+        assert page.run("return location.hash") == "#/help/my-consumer-is-behind"
+        boxes = "[...document.querySelectorAll('.manual .scroll, .manual td')]"
+        cut = f"{boxes}.filter((box) => box.scrollWidth > box.clientWidth)"
+        assert page.run(f"return {cut}.map((box) => box.textContent)") == []
+
+
 def test_a_topic_names_its_unread_records_before_a_change(page: Browser) -> None:
     cluster = PretendedCluster()
     message = "group billing has not read 990 records of orders.placed"
@@ -495,7 +507,9 @@ def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> No
     with served(cluster) as url:
         page.open(f"{url}/console/#/groups")
         page.click("tbody tr:first-child a", name)
-        page.shows("billing-7 on 10.0.3.17, vanished without leaving", "1 crashed or timed out", "billing-0@10.0.3.10")
+        page.shows(
+            "billing-7 on 10.0.3.17, stopped sending heartbeats", "1 crashed or timed out", "billing-0@10.0.3.10"
+        )
         page.find("a[href='#/topics/orders.placed?partition=1&offset=184000']")
         badge, text = page.find(".verdict .badge").rect, page.find(".verdict p").rect
         assert badge["y"] + badge["height"] <= text["y"]

@@ -11,6 +11,7 @@ WORKDIR /src
 COPY pyproject.toml README.md CHANGELOG.md LICENSE ./
 COPY protocol ./protocol
 COPY docs/alerts.md docs/operations.md ./docs/
+COPY docs/how-to/consumer-behind.md ./docs/how-to/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
 COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/wheel_hook.py ./tools/

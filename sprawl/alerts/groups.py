@@ -62,14 +62,14 @@ def _warnings(watch: WatchedNode, kinds: Sequence[VerdictKind]) -> Conditions:
 @_of_verdicts("SprawlLagGrowing", _GROWING, "falls behind in")
 def lag_growing(watch: WatchedNode) -> Conditions:
     """A group's oldest unread record has waited longer than [its limit](how-to/consumer-behind.md#the-limit).
-    [The verdict](operations.md#a-consumer-is-behind) tells whether more consumers help."""
+    [The verdict](how-to/consumer-behind.md#verdicts) tells whether more consumers help."""
     return _warnings(watch, _GROWING)
 
 
 @_of_verdicts("SprawlConsumerStuck", _STUCK, "is stuck in")
 def consumer_stuck(watch: WatchedNode) -> Conditions:
     """A group is beyond [its limit](how-to/consumer-behind.md#the-limit), and its consumers are gone, fail, hang or are
-    refused. [The verdict](operations.md#a-consumer-is-behind) names the cause."""
+    refused. [The verdict](how-to/consumer-behind.md#verdicts) names the cause."""
     return _warnings(watch, _STUCK)
 
 

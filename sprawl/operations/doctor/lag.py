@@ -20,7 +20,7 @@ from sprawl.operations.doctor.kinds import (
     ProblemKind,
 )
 
-_PAGE: Final = "operations.md#a-consumer-is-behind"
+_PAGE: Final = "how-to/consumer-behind.md#verdicts"
 FAR_BEHIND: Final = ProblemKind("far-behind", DoctorCheck.LAG, Level.WARNING, _PAGE)
 DESERTED: Final = ProblemKind("deserted", DoctorCheck.LAG, Level.ADVICE, _PAGE)
 MOST_LAG: Final = 100_000
@@ -30,7 +30,7 @@ MOST_LAG: Final = 100_000
 def check_verdicts(facts: Facts) -> Iterator[Finding]:
     """Repeats the verdicts that are not ok. A verdict whose alert is silenced is only advice.
 
-    So is the step of an idle group whose topic no other group reads. One coordinator cannot know that."""
+    So is the step of an ok verdict, if no other group reads its topic. One coordinator cannot know that."""
     read = {verdict.topic for verdict in facts.verdicts if verdict.kind is not VerdictKind.IDLE}
     silenced = {alert.subject for alert in alerts_of(facts, DoctorCheck.LAG) if alert.silenced_until is not None}
     for verdict in facts.verdicts:

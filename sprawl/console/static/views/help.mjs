@@ -1,11 +1,11 @@
-// Shows the operations manual, which alerts and findings refer to. Knows the part of Markdown that the manual uses.
+// Shows the pages of the manual that alerts and findings refer to. Knows the part of Markdown that the manual uses.
 
 import { html, useEffect, useState } from "../html.mjs";
 import { Heading, Problem } from "../parts.mjs";
 import { Findings, useIncidents } from "./findings.mjs";
 import { manualAt } from "./manual.mjs";
 
-const PAGES = ["../operations.md", "../alerts.md"].map((page) => new URL(page, import.meta.url));
+const PAGES = ["../operations.md", "../consumer-behind.md", "../alerts.md"].map((page) => new URL(page, import.meta.url));
 const INLINE = /`([^`]+)`|\*\*([^*]+)\*\*|\*([^*]+)\*|\[([^\]]+)\]\(([^)]+)\)/g;
 
 /** Returns the address of a section as the documentation has it: `#a-node-died`. */

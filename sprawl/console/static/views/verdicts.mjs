@@ -17,7 +17,7 @@ const CURES = {
   rewind: "Read the skipped records",
   rejoin: "Make the member join anew",
 };
-const DEPARTURES = { left: "left in order", "timed-out": "vanished without leaving", "stopped-polling": "stopped polling" };
+const DEPARTURES = { left: "closed cleanly", "timed-out": "stopped sending heartbeats", "stopped-polling": "stopped polling" };
 
 export const rankOf = (verdict) => (verdict ? LEVELS.indexOf(verdict.level) : LEVELS.length);
 
@@ -118,6 +118,7 @@ export function Verdicts({ id }) {
   return html`${live.data?.length
       ? html`<${Panel} title="Verdict">
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
+          <p class="below"><a href="#/help/verdicts">What the verdicts mean</a></p>
         <//>`
       : html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic yet.")}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
