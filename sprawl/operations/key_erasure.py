@@ -73,12 +73,13 @@ def _copies(stored: Sequence[KeyInPartition], config: TopicConfig, now_ms: int, 
 
 
 def _notes(topic: str, config: TopicConfig) -> Iterator[str]:
-    alter = f"sprawl-admin config alter topic {topic} --set"
     if config.max_compaction_lag_ms == FOREVER:
-        yield f"compaction has no time limit: `{alter} max.compaction.lag.ms=86400000`"
+        command = f"sprawl-admin config alter topic {topic} --set max.compaction.lag.ms=86400000"
+        yield f"compaction has no time limit: `{command}`"
     if config.sprawl_table_mode != "off":
         if config.sprawl_table_erase_lag_ms < 0:
-            yield f"the table keeps all rows of the key: `{alter} sprawl.table.erase.lag.ms=86400000`"
+            command = f"sprawl-admin config alter topic {topic} --set sprawl.table.erase.lag.ms=86400000"
+            yield f"the table keeps all rows of the key: `{command}`"
         else:
             yield "the table is not searched: its time follows from the tombstones in the topic"
     if config.sprawl_deliver_to:

@@ -47,12 +47,16 @@ def next_step(name: str, link: LinkSituation) -> LinkAdvice:
     advice = _advice(link)
     if advice.action is LinkAction.NONE:
         return advice
+    return with_fields(advice, command=link_command(name, advice, len(link.mirrors)))
+
+
+def link_command(name: str, advice: LinkAdvice, mirrors: int) -> str:
     words = ["alter", name, "--set", "writes=forward"] if advice.action is LinkAction.FORWARD else [advice.action, name]
-    if advice.action is LinkAction.PROMOTE and len(advice.topics) == len(link.mirrors):
+    if advice.action is LinkAction.PROMOTE and len(advice.topics) == mirrors:
         words.append("--all")
     elif advice.topics:
         words += ["--topics", ",".join(advice.topics)]
-    return with_fields(advice, command=f"sprawl-admin link {join(words)}")
+    return join(["sprawl-admin", "link", *words])
 
 
 def _is_quiet(mirror: MirrorProgress) -> bool:

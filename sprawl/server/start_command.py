@@ -1,12 +1,13 @@
 """Tells the command that starts a node again, which the doctor and the console show while the node is down.
 
-It is the command line of this process with its directory and its variables. Secrets are replaced by `(hidden)`, which a
-shell refuses until somebody fills them in.
+It is the command line of this process with its directory and its variables. Each secret is replaced by a
+variable of the shell. If that variable is not set, the shell names it, and starts nothing.
 """
 
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -16,11 +17,12 @@ from typing import Final
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.listeners import plain_key
 from sprawl.config.members import MEMBER_SOURCE
-from sprawl.reporting.logs import HIDDEN, redacted
+from sprawl.reporting.logs import redacted
 
 _SETTING: Final = "sprawl.start.command"
 _LONGEST: Final = 16 * 1024
 """The registration of a broker has no room for longer ones, such as those with certificates."""
+_NAMED: Final = re.compile(r"(?P<head>(?:--set=)?(?P<name>[\w.-]+)=)(?P<value>.*)", re.DOTALL)
 
 
 def with_start_command(config: BrokerConfig) -> BrokerConfig:
@@ -46,10 +48,10 @@ def start_command(config: BrokerConfig, line: Sequence[str], environment: Mappin
         if value and config.sources.get(key) == MEMBER_SOURCE
     ]
     words = [
-        *(_assignment(name, environment[name], secret=_is_secret(key)) for name, key in variables.items()),
-        *map(_word, [*_for_one(line), *own]),
+        *(_assignment(name, key, environment[name]) for name, key in variables.items()),
+        *(_word(argument, position) for position, argument in enumerate([*_for_one(line), *own])),
     ]
-    command = redacted(f"cd {shlex.quote(place)} && {' '.join(words)}")
+    command = f"cd {shlex.quote(place)} && {' '.join(words)}"
     return command if len(command) <= _LONGEST else ""
 
 
@@ -63,17 +65,26 @@ def _for_one(arguments: Sequence[str]) -> Iterator[str]:
             yield word
 
 
-def _word(argument: str) -> str:
-    name, separator, value = argument.removeprefix("--set=").partition("=")
-    if not separator or not _is_secret(name):
-        return shlex.quote(argument)
-    return _assignment(argument.removesuffix(f"={value}"), value, secret=True)
+def _word(argument: str, position: int) -> str:
+    named = _NAMED.fullmatch(argument)
+    if named is not None and _is_secret(named["name"], named["value"]):
+        name = named["name"].lstrip("-")
+        return named["head"] + _from_variable("SECRET_" + re.sub(r"\W", "_", name, flags=re.ASCII).upper(), name)
+    if redacted(argument) != argument:
+        return _from_variable(f"SECRET_ARGUMENT_{position}", f"argument {position}")
+    return shlex.quote(argument)
 
 
-def _assignment(name: str, value: str, *, secret: bool) -> str:
-    return f"{name}={HIDDEN if secret else shlex.quote(value)}"
+def _assignment(variable: str, key: str, value: str) -> str:
+    return f"{variable}={_from_variable(variable, key) if _is_secret(key, value) else shlex.quote(value)}"
 
 
-def _is_secret(key: str) -> bool:
+def _from_variable(variable: str, meaning: str) -> str:
+    return f'"${{{variable}:?set it to the value of {meaning}}}"'
+
+
+def _is_secret(key: str, value: str) -> bool:
+    """Returns True for a sensitive setting, and for a value that looks like a secret, such as a URL with a password."""
     definition = BROKER_DEFINITIONS.get(plain_key(key) or key)
-    return definition is not None and definition.sensitive
+    assignment = f"{key}={value}"
+    return (definition is not None and definition.sensitive) or redacted(assignment) != assignment

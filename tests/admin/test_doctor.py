@@ -474,3 +474,26 @@ def test_the_backup_is_unknown_without_http(tmp_path: Path) -> None:
     (row,) = rows
     assert (row["level"], row["command"]) == ("unknown", "sprawl-admin tier verify")
     assert "no broker serves HTTP" in row["message"]
+
+
+@pytest.mark.parametrize("brokers", [2, 3, 4])
+@pytest.mark.parametrize("least", [1, 2, 3])
+def test_advised_replicas_leave_one_to_spare(brokers: int, least: int) -> None:
+    active = tuple(range(1, brokers + 1))
+    facts = replace(
+        WELL,
+        active=active,
+        machines=dict.fromkeys(active, "one"),
+        placed=(placed(replicas=(1,)),),
+        settings={"t": {"min.insync.replicas": str(least)}},
+    )
+    (finding,) = [finding for finding in found(facts) if finding.kind == "one-replica"]
+    assert (finding.command is not None) is (brokers > least)
+    if finding.command is not None:
+        followed = replace(facts, placed=(placed(replicas=active[: int(finding.command.split()[-1])]),))
+        assert not {"one-replica", "no-spare-replica"} & {finding.kind for finding in found(followed)}
+
+
+def test_the_start_command_of_an_older_node_with_a_hidden_secret_is_not_offered_to_copy() -> None:
+    finding, *_ = found(replace(WELL, fenced=(3,), starts={3: "sprawl start --set ssl.key.password=(hidden)"}))
+    assert (finding.command, "ssl.key.password=(hidden)" in finding.step) == (None, True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.members import members_of
 from sprawl.server.start_command import start_command
@@ -22,9 +24,28 @@ def test_one_of_several_nodes_starts_alone_with_its_own_settings() -> None:
     assert "--set=log.dirs=/data/node-2 --set=node.id=2 --set=listeners=PLAINTEXT://127.0.0.1:9093" in command
 
 
-def test_secrets_are_hidden_and_stop_the_shell() -> None:
-    config = BrokerConfig.of({"ssl.key.password": "p"}, {"ssl.key.password": "KAFKA_SSL_KEY_PASSWORD"})
-    line = ["sprawl", "start", "--set=sprawl.connect.url=http://ann:q@c", "--set", "ssl.keystore.password=p"]
-    command = start_command(config, line, {"KAFKA_SSL_KEY_PASSWORD": "p"}, "/")
-    secrets = "--set=sprawl.connect.url=(hidden) --set ssl.keystore.password=(hidden)"
-    assert command == f"cd / && KAFKA_SSL_KEY_PASSWORD=(hidden) sprawl start {secrets}"
+def test_secrets_come_from_variables_that_the_shell_asks_for() -> None:
+    config = BrokerConfig.of({"ssl.key.password": "pw-1"}, {"ssl.key.password": "KAFKA_SSL_KEY_PASSWORD"})
+    secrets = {
+        "KAFKA_SSL_KEY_PASSWORD": "pw-1",
+        "SECRET_SPRAWL_CONNECT_URL": "http://c/pw-2",
+        "SECRET_SSL_KEYSTORE_PASSWORD": "pw-3 '$x",
+        "SECRET_SPRAWL_TIER_URL": "s3://ann:pw-4@bucket",
+        "SECRET_ARGUMENT_7": "https://ann:pw-5@host",
+    }
+    _, connect, store, tier, other = secrets.values()
+    arguments = [
+        f"--set=sprawl.connect.url={connect}",
+        *("--set", f"ssl.keystore.password={store}"),
+        *(f"--set=sprawl.tier.url={tier}", "--follow", other),
+    ]
+    command = start_command(config, ["printf", "%s\\n", *arguments], secrets, "/")
+    assert "pw-" not in command
+
+    def run(variables: dict[str, str]) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(["/bin/sh", "-c", command], env=variables, capture_output=True, text=True, check=False)
+
+    assert run(secrets).stdout.splitlines() == arguments
+    for missing in secrets:
+        refused = run({name: value for name, value in secrets.items() if name != missing})
+        assert (refused.stdout, f"{missing}: set it to the value of" in refused.stderr) == ("", True)

@@ -60,5 +60,6 @@ def of_change(before: JudgedTopic | None, after: JudgedTopic, by: Actor) -> Iter
         yield RuleViolation(
             "diskless changes",
             "diskless.enable cannot be changed after the topic was created, because its records would have to move. "
-            "Create another topic, and copy the records with `sprawl-admin import` or MirrorMaker.",
+            "Create another topic, and copy the records with MirrorMaker, or pipe `sprawl-admin topic consume` into "
+            "`sprawl-admin topic produce`.",
         )

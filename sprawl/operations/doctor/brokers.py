@@ -18,6 +18,7 @@ from sprawl.operations.doctor.kinds import (
     ProblemKind,
     brokers_named,
 )
+from sprawl.reporting.logs import HIDDEN
 
 BROKER_DOWN: Final = ProblemKind("broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died")
 BROKER_SILENT: Final = ProblemKind("broker-silent", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-hangs")
@@ -42,8 +43,13 @@ def check_brokers(facts: Facts) -> Iterator[Finding]:
         else:
             cause = "registered, but not active: it has stopped, or cannot reach the controller"
             cause += f". {_if_gone(facts, broker)}"
+            step = f"{start}, read its log"
             command = facts.starts.get(broker) or None
-            step = f"{start}, read its log{'. On its machine, run' if command else ''}"
+            if command is not None and HIDDEN in command:  # nodes up to 0.4.0 leave no variable for a secret
+                step += f". Its command was `{command}`, with a secret in place of each {HIDDEN}"
+                command = None
+            elif command is not None:
+                step += ". On its machine, run"
             yield BROKER_DOWN.about(subjects, cause, step, command)
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from sprawl.contract.diagnosis import (
@@ -106,8 +107,7 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         if facts.machines and not is_one_machine:
             yield ONE_REPLICA.about(topics_of(names), cause, command=GROW_COMMAND)
         else:
-            command = f"sprawl-admin topic alter {names[0]} --replicas {min(len(facts.active), 3)}"
-            yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
+            yield from _more_replicas(facts, names, cause)
     for topic, settings in sorted(facts.settings.items()):
         width = widths.get(topic, 0)
         if settings.get("unclean.leader.election.enable") == "true":
@@ -142,6 +142,21 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
         command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
         step = 'for each, or with `broker ""` in place of the topic for all without a value of their own'
         yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else "for each", command)
+
+
+def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[Finding]:
+    """Advises one replica more than `min.insync.replicas`. With fewer, one stopped broker would stop the producers."""
+    by_minimum: defaultdict[int, list[str]] = defaultdict(list)
+    for topic in topics:
+        by_minimum[int(facts.settings.get(topic, {}).get("min.insync.replicas", "1"))].append(topic)
+    for least, names in sorted(by_minimum.items()):
+        replicas = max(min(len(facts.active), 3), least + 1)
+        if replicas > len(facts.active):
+            step = f"add brokers until there are {replicas}, because min.insync.replicas={least} needs a spare replica"
+            yield ONE_REPLICA.about(topics_of(names), cause, step)
+        else:
+            command = f"sprawl-admin topic alter {names[0]} --replicas {replicas}"
+            yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
 
 
 def _bypassed_acls(facts: Facts) -> Iterator[Finding]:
