@@ -151,6 +151,32 @@ def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
         assert not any(member.endings for member in cluster.members.values())
 
 
+def test_a_node_alone_forecasts_by_the_model_once_its_traffic_lasts() -> None:
+    async def story() -> None:
+        cluster.start()
+        operator = Operator(world, cluster)
+        await operator.make_topic(1)
+        node = cluster.members[1].node
+        assert node is not None and node.services is not None
+        monitor = node.services.balancer.load_monitor
+        assert monitor is not None
+        await asyncio.sleep(400)
+        assert monitor.forecasting is None, "an idle node starts no forecaster"
+        load = asyncio.create_task(produce(operator))
+        async with asyncio.timeout(11 * 60):
+            while (expected := monitor.latest()) is None:
+                await asyncio.sleep(1)
+        assert expected.by == "model"
+        assert 0.6 * SIZE < expected.median.min() <= expected.median.max() < 1.2 * SIZE
+        load.cancel()
+        cluster.stop()
+
+    with Simulation(7, strict=False) as world:
+        cluster = SimulatedCluster(world, 1)
+        world.run(story(), limit=1200)
+        assert not any(member.endings for member in cluster.members.values())
+
+
 def minutes_in(cluster: SimulatedCluster, path: str) -> list[int]:
     """Returns the minutes of the reports in a file of node 1."""
     data = cluster.members[1].machine.runtime.files.read_bytes(path)

@@ -59,6 +59,7 @@ def test_the_wheel_has_both_packages_and_the_files_of_services(built: dict[str, 
     console = {path.relative_to(TOP).as_posix() for path in (TOP / "sprawl/console/static").rglob("*.*")}
     assert console <= set(names)
     assert "sprawl/py.typed" in names
+    assert "sprawl/intelligence/forecast/shipped.trees.gz" in names
     shared = {name.partition(".data/data/share/sprawl/")[2] for name in names}
     assert {"systemd/sprawl.service", "systemd/sprawl.toml", "helm/sprawl/Chart.yaml"} <= shared
 

@@ -1,8 +1,8 @@
 """Runs the forecaster process on the active controller: feeds it, requests forecasts, and stores what it learns.
 
-Reads the load topic from its beginning, and provides a new `Expectation` every five minutes. The forecaster learns
-every six hours, once half a day is known. If its process ends, it is restarted with growing delays. Meanwhile the last
-forecast stays valid for 15 minutes.
+Reads the files of a single node and the load topic from their beginning, and provides a new `Expectation` every five
+minutes. The forecaster learns every six hours, once half a day is known. If its process ends, it is restarted with
+growing delays. Meanwhile the last forecast stays valid for 15 minutes.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
+from collections import deque
 from collections.abc import Callable
 from typing import Final
 
@@ -17,6 +18,7 @@ from sprawl.client.topic_client import EARLIEST
 from sprawl.intelligence.forecast import messages
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
+from sprawl.intelligence.load.diary import LocalReports
 from sprawl.internal_topics.common_topic import CommonTopic
 from sprawl.runtime import Runtime, Worker
 from sprawl.runtime.pauses import Backoff
@@ -43,12 +45,18 @@ _REQUEST_TIMEOUT: Final = 5.0
 _HUNG: Final = 3600.0
 """Timeout of an answer. Processing a week of thousands of partitions takes minutes, and longer on a busy machine."""
 _PAUSE: Final = 1.0
+_HAND_OVER_MS: Final = 5000
+"""Time without further old reports after which their hand-over counts as complete."""
+_LOCAL_MOST: Final = 60
 
 
 class Forecasting:
     def __init__(self, runtime: Runtime, topic: CommonTopic, directory: str, memory_bytes: int) -> None:
         self._runtime = runtime
         self._topic = topic
+        self._local_reports = LocalReports(runtime, directory)
+        self.local_batches: deque[bytes] = deque(maxlen=_LOCAL_MOST)
+        """New reports of a single node, which has no load topic."""
         self._trees_file = f"{directory}/{TREES_FILE}"
         self._memory_bytes = memory_bytes
         self.backoff = Backoff(first=5.0, longest=1800.0, healthy=3600.0)
@@ -86,6 +94,8 @@ class Forecasting:
             most = max(64, (self._memory_bytes - _BASE_BYTES) // _PARTITION_BYTES)
             self._log_problem(messages.lesson(await self._ask(worker, Begin(most, await self._trees()))))
             self._offset, self._foresee_at, self._learn_at = None, 0, 0
+            async for data in self._local_reports.read(0):
+                await self._take(worker, data)
             while wanted():
                 worker.check()
                 try:
@@ -104,14 +114,25 @@ class Forecasting:
 
         Raises `ApiError`, `ClientError`, `OSError`, `TimeoutError`.
         """
+        busy = self._runtime.clock.wall_ms() >= min(self._foresee_at, self._learn_at)
+        if self.local_batches:
+            await self._take(worker, self.local_batches.popleft())
+            return True
+        if not self._topic.exists:
+            await sleep(0.0 if busy else _PAUSE)
+            return bool(self.local_batches)
         if self._offset is None:
             self._offset = await self._topic.offset(EARLIEST)
-        busy = self._runtime.clock.wall_ms() >= min(self._foresee_at, self._learn_at)
         data = await self._topic.read(self._offset, 0.0 if busy else _REQUEST_TIMEOUT)
         if data:
-            await self._ask(worker, Take(self._runtime.clock.wall_ms(), data))
+            await self._take(worker, data)
             self._offset = [header.next_offset for _, header in headers(data)][-1]
         return bool(data)
+
+    async def _take(self, worker: Worker, batches: bytes) -> None:
+        clock = self._runtime.clock
+        if await self._ask(worker, Take(clock.wall_ms(), batches)) == messages.OUTDATED:
+            self._foresee_at = self._learn_at = clock.wall_ms() + _HAND_OVER_MS
 
     async def _look_ahead(self, worker: Worker) -> None:
         """Requests a forecast or a learning step, once all reports are passed on. Raises `OSError`, `TimeoutError`."""
@@ -128,6 +149,7 @@ class Forecasting:
             if lesson.trees:
                 text = lesson.trees.encode()
                 await self._runtime.in_thread(lambda: self._runtime.files.write_atomic(self._trees_file, text))
+                self._foresee_at = now
             if not lesson.more:
                 self._learn_at = now + (_LEARN_EVERY_MS if lesson.trees else _TRY_AGAIN_MS)
 

@@ -2,7 +2,7 @@
 
 Every node writes one report per minute to the topic `__sprawl_load`, which keeps them for a week. Only the active
 controller provides an `Outlook`. A single node creates no topic. It stores its reports in files (`load/diary.py`), and
-writes them to the topic once there are other nodes.
+writes them to the topic once there are other nodes. The forecaster starts once there is lasting traffic.
 
 A failure here costs measurements, but never stops the node.
 """
@@ -17,6 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from sprawl.client.topic_client import EARLIEST
+from sprawl.intelligence.lasting_traffic import LastingTraffic
 from sprawl.intelligence.load.diary import LocalReports, hours
 from sprawl.intelligence.load.meter import SPAN_SECONDS, Lags
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReporter
@@ -86,6 +87,7 @@ class LoadMonitor:
         self._since_ms = 0
         """Time from which reports are read."""
         self._outlook: Outlook | None = None
+        self._traffic = LastingTraffic()
         self.forecasting: Forecasting | None = None
 
     def outlook(self) -> Outlook | None:
@@ -174,6 +176,8 @@ class LoadMonitor:
             self._waiting.popleft()
             if self._cluster_load is not None:
                 await self._take(batch)
+            if self.forecasting is not None:
+                self.forecasting.local_batches.append(batch)
 
     async def _hand_over(self) -> None:
         """Writes the stored reports of a formerly single node to the topic.
@@ -231,7 +235,7 @@ class LoadMonitor:
                 self.forecasting = None
 
     def _can_forecast(self) -> bool:
-        return self._quorum.leading and self._topic.exists
+        return self._quorum.leading and self._traffic.lasts
 
     async def _take(self, data: bytes | bytearray) -> int:
         """Takes record batches and returns the next offset."""
@@ -240,6 +244,7 @@ class LoadMonitor:
         if not collected.prepared:
             await self._runtime.in_thread(collected.prepare)
         self._outlook = None
+        self._traffic.take(data, self._clock.wall_ms(), self._quorum.image)
         return collected.take(data, self._clock.wall_ms())
 
 

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 from numpy.lib.stride_tricks import sliding_window_view
 
-from sprawl.intelligence.forecast import sums, trees
+from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
 from sprawl.intelligence.forecast.features import ahead, look_back, names, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, filled
@@ -94,12 +94,18 @@ def test_tuning_keeps_the_best_setting_of_each_kind() -> None:
     assert tuned(losses) == last
 
 
+def chosen(selection: Selection, series: int = 1, *, with_shipped: bool = False) -> list[int]:
+    offered = np.ones((len(ForecastSource), series), dtype=np.bool_)
+    offered[ForecastSource.SHIPPED] = with_shipped
+    return list(selection.sources(0, offered))
+
+
 def follow(errors_of_model: list[float]) -> list[ForecastSource]:
     selection = Selection(1, 1, 1, GRID)
     followed = []
     for error in errors_of_model:
         selection.learn(0, np.array([[11.0]]), np.array([10.0 + error]), np.array([10.0]))
-        followed.append(ForecastSource(int(selection.sources(0)[0])))
+        followed.append(ForecastSource(chosen(selection)[0]))
     return followed
 
 
@@ -120,7 +126,28 @@ def test_the_better_of_trees_and_sum_is_followed_and_both_where_their_errors_can
     trees_said, summed = np.array([13.5, 10.5, 12.5]), np.array([10.5, 13.5, 8.5])
     for _ in range(GRID.day):
         selection.learn(0, np.full((1, 3), 14.5), trees_said, np.full(3, 10.5), summed)
-    assert selection.sources(0).tolist() == [ForecastSource.SUM, ForecastSource.MODEL, ForecastSource.BOTH]
+    assert chosen(selection, 3) == [ForecastSource.SUM, ForecastSource.MODEL, ForecastSource.BOTH]
+
+
+@pytest.mark.parametrize(("own_error", "winner"), [(0.2, ForecastSource.MODEL), (0.9, ForecastSource.SHIPPED)])
+def test_shipped_model_is_followed_until_the_own_model_is_better(own_error: float, winner: ForecastSource) -> None:
+    selection, came = Selection(1, 1, 1, GRID), np.array([10.25])
+    for _ in range(GRID.day):
+        selection.learn(0, came[None] + 1, np.array([NAN]), came, shipped=came + 0.7)
+    assert chosen(selection, with_shipped=True) == [ForecastSource.SHIPPED]
+    for _ in range(GRID.day):
+        selection.learn(0, came[None] + 1, came + own_error, came, shipped=came + 0.7)
+    assert chosen(selection, with_shipped=True) == [winner]
+
+
+def test_shipped_model_smooths_noise_and_knows_its_bounds() -> None:
+    values = np.random.default_rng(2).lognormal(10, 0.2, (2000, shipped.WINDOW + 3))
+    window, came = values[:, : shipped.WINDOW].copy(), values[:, -1]
+    window[:, : -GRID.hour] = NAN
+    median, spread = shipped.forecast(shipped.load(), window)
+    assert np.abs(median[1] - came).mean() < 0.9 * np.abs(window[:, -1] - came).mean()
+    assert 0.8 < np.mean(came <= median[1] + spread[1]) < 0.97
+    np.testing.assert_allclose(shipped.forecast(shipped.load(), window * 1024)[0], median * 1024, rtol=1e-6)
 
 
 def test_unforeseen_burst_does_not_change_forecast_source() -> None:
@@ -128,7 +155,7 @@ def test_unforeseen_burst_does_not_change_forecast_source() -> None:
     for _ in range(GRID.day):
         selection.learn(0, np.array([[11.5]]), np.array([10.5]), np.array([10.25]))
     selection.learn(0, np.array([[20_000.0]]), np.array([10.5]), np.array([100_000.0]))
-    assert selection.sources(0).tolist() == [ForecastSource.MODEL]
+    assert chosen(selection) == [ForecastSource.MODEL]
 
 
 def test_forecast_of_integer_series_is_rounded() -> None:

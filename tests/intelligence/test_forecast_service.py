@@ -37,6 +37,7 @@ class Topic:
         self._clock = runtime.clock
         self._first = runtime.clock.wall_ms() // 60_000 - 70
         self.begins = 0
+        self.exists = True
 
     async def offset(self, which: int) -> int:
         return self.begins

@@ -11,7 +11,7 @@ import pytest
 
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.forecast import learning as lessons
-from sprawl.intelligence.forecast import messages, trees
+from sprawl.intelligence.forecast import messages, shipped, trees
 from sprawl.intelligence.forecast.forecaster import Forecaster, History
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
@@ -59,17 +59,41 @@ def begun(most: int = 100) -> Forecaster:
     return forecaster
 
 
-def test_nothing_is_expected_before_an_hour_is_known() -> None:
+def test_shipped_model_forecasts_from_the_second_step_on() -> None:
     forecaster = begun()
-    tell(forecaster, range(BEGIN, BEGIN + 50, 5), 3)
-    assert foresee(forecaster, BEGIN + 50) is None
-    tell(forecaster, range(BEGIN + 50, BEGIN + 60, 5), 3)
-    found = foresee(forecaster, BEGIN + 60)
+    tell(forecaster, range(BEGIN - 1, BEGIN + 1), 3)
+    assert foresee(forecaster, BEGIN + 5) is None
+    tell(forecaster, range(BEGIN + 5, BEGIN + 10, 5), 3)
+    found = foresee(forecaster, BEGIN + 10)
     assert found is not None
     assert found.partitions == tuple((TOPIC, index) for index in range(3))
-    assert (found.by, found.at_ms) == ("baseline", (BEGIN + 60) * 60_000)
-    np.testing.assert_allclose(found.median[0], [shape(BEGIN + 60, index) for index in range(3)], rtol=0.05)
+    assert (found.by, found.at_ms) == ("model", (BEGIN + 10) * 60_000)
+    np.testing.assert_allclose(found.median[0], [shape(BEGIN + 10, index) for index in range(3)], rtol=0.05)
     assert (found.upper >= found.median).all()
+
+
+def test_history_that_is_handed_over_late_is_used() -> None:
+    def daily_job(minute: int, _: int) -> float:
+        return 900_000.0 if DAY // 2 <= minute % DAY < DAY // 2 + 60 else 1000.0
+
+    forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
+    newcomer = build_batch([Record(0, 0, None, report(2, now - 1, {1: 1000.0}), [])])
+    forecaster(messages.pack(Take(now * 60_000, bytes(newcomer))))
+    assert foresee(forecaster, now) is None
+    old = [Record(0, 0, None, report(1, minute, {0: daily_job(minute, 0)}), []) for minute in range(BEGIN, now, 5)]
+    assert forecaster(messages.pack(Take(now * 60_000, bytes(build_batch(old))))) == messages.OUTDATED
+    found = foresee(forecaster, now)
+    assert found is not None
+    assert found.partitions == ((TOPIC, 0),)
+    np.testing.assert_allclose(found.median[:, 0], [1000, 900_000, 900_000], rtol=0.05)
+
+
+def test_time_of_day_stays_right_after_a_node_was_down() -> None:
+    forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
+    tell(forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0)
+    found = foresee(forecaster, now)
+    assert found is not None
+    np.testing.assert_allclose(found.median[:, 0], [1000, 9000, 9000], rtol=0.05)
 
 
 def test_trees_of_a_version_with_other_features_are_replaced() -> None:
@@ -81,7 +105,7 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     tell(forecaster, range(BEGIN, BEGIN + 60, 5), 3)
     found = foresee(forecaster, BEGIN + 60)
     assert found is not None
-    assert found.by == "baseline"
+    assert found.errors["model"] < 0.1, "the shipped model still forecasts"
 
 
 def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
@@ -114,6 +138,7 @@ def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.Monkey
         raise trees.TreesUnavailableError("libgomp.so.1 is missing")
 
     monkeypatch.setattr(trees, "load_library", missing)
+    shipped.load.cache_clear()
     monkeypatch.setattr("sprawl.intelligence.forecast.forecaster.load_library", missing)
     forecaster = Forecaster()
     assert "libgomp" in messages.lesson(forecaster(messages.pack(Begin(100, "=== horizon 0 quantile 0.5\n")))).problem
@@ -139,19 +164,34 @@ def test_forecaster_skips_invalid_load_reports() -> None:
     assert len(found.partitions) == 2
 
 
+def begun_history(partitions: int, most: int = 100) -> History:
+    history = History(Grid(), most)
+    history.take(parse(report(1, BEGIN - 1, dict.fromkeys(range(partitions), 1.0))), BEGIN)
+    return history
+
+
 def test_load_history_keeps_zero_and_unknown_apart() -> None:
-    history, now = History(Grid(), 100), BEGIN + 100
+    history, now = begun_history(2), BEGIN + 100
     for minute in range(5):
         history.take(parse(report(1, BEGIN + minute, {0: 300.0 * (minute == 2), 1: 100.0})), now)
     history.take(parse(report(1, BEGIN + 5, {})), now)
     history.take(parse(report(2, BEGIN + 10, {0: 200.0})), now)
     first = BEGIN // 5
-    assert history.span == range(first, first + 3)
-    np.testing.assert_allclose(history.values(history.span)[:2], [[60, 0, 200], [100, 0, np.nan]], rtol=1e-3)
+    assert history.span == range(first - 1, first + 3)
+    expected = [[np.nan, 60, 0, 200], [np.nan, 100, 0, np.nan]]
+    np.testing.assert_allclose(history.values(history.span)[:2], expected, rtol=1e-3)
+
+
+def test_history_begins_with_the_first_whole_minute_of_traffic() -> None:
+    history = History(Grid(), 100)
+    history.take(parse(pack(1, BEGIN, Span(60, 1.0, {(TOPIC, 0): Carried()}))), BEGIN + 9)
+    for minute, load in enumerate([30.0, 100.0, 100.0], 1):
+        history.take(parse(report(1, BEGIN + minute, {0: load})), BEGIN + 9)
+    np.testing.assert_allclose(history.at(BEGIN // 5)[0], 100, rtol=1e-3)
 
 
 def test_a_partition_that_moves_within_a_minute_is_counted_once() -> None:
-    history = History(Grid(), 100)
+    history = begun_history(1)
     for reports in ((0, 1000.0, 0.0), (1, 400.0, 600.0)):
         minute, first, second = reports
         history.take(parse(report(1, BEGIN + minute, {0: first}, leads=minute == 0)), BEGIN + 9)
@@ -171,7 +211,7 @@ def test_reports_that_are_read_again_change_nothing() -> None:
 
 
 def test_the_busiest_partitions_keep_their_place_when_there_are_too_many() -> None:
-    history = History(Grid(), 70)
+    history = begun_history(70, most=70)
     history.take(parse(report(1, BEGIN, {index: float(index) for index in range(70)})), BEGIN)
     assert history.room == 70
     history.take(parse(report(1, BEGIN + 1, {100: 5.0})), BEGIN + 1)

@@ -132,7 +132,7 @@ def test_trees_are_judged_by_what_they_said_not_by_what_was_followed_instead() -
     values = np.full((1, steps), 10.25)
     simple, said = np.full((3, len(BaselineKind), 1, steps), 11.25), np.full((3, 1, steps), 11.75)
     spread, scale = np.zeros(said.shape), np.ones((1, steps))
-    _, source = rolling._judge(trace_of(values), simple, said, spread, scale, GRID.day, said.copy())
+    _, source = rolling._judge(trace_of(values), simple, said, spread, scale, GRID.day, said.copy(), said.copy())
     assert (source[:, 0, 3 * GRID.day :] == Followed.BASELINE).all()
 
 

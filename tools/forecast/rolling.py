@@ -13,7 +13,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast import sums, trees
+from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind, Tuning
 from sprawl.intelligence.forecast.grid import Array, Integers
 from sprawl.intelligence.forecast.judge import Answers, Judge
@@ -74,7 +74,7 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
     first = origins[0]
     simple = np.full((len(horizons), len(BaselineKind), series, steps), np.nan)
     median, spread = np.full(actual.shape, np.nan), np.zeros(actual.shape)
-    summed = median.copy()
+    summed, from_shipped = median.copy(), median.copy()
     scale = np.full((series, steps), np.nan)
     learnt = []
     for turn, (origin, end) in enumerate(zip(origins, [*origins[1:], steps], strict=True)):
@@ -90,6 +90,9 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
             steps_here = np.arange(origin, end)
             recent = past.look_back(each, steps_here)
             scale[each, origin:end] = recent.scale
+            if trace.grid == shipped.GRID:
+                day = recent.window[:, -shipped.WINDOW :]
+                from_shipped[:, each, origin:end], spread[:, each, origin:end] = shipped.forecast(shipped.load(), day)
             logs, times = sums.look_back(recent, trace.grid), past.times(each, steps_here)
             for number in range(len(horizons) if model is not None else 0):
                 assert model is not None
@@ -101,7 +104,7 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
                 median[number, each, origin:end] = np.maximum(table.base + low * recent.scale, 0.0)
                 spread[number, each, origin:end] = (high - low) * recent.scale
         tell(_PREPARED + (_JUDGED - _PREPARED) * (turn + 1) / len(origins))
-    upper, source = _judge(trace, simple, median, spread, scale, first, summed)
+    upper, source = _judge(trace, simple, median, spread, scale, first, summed, from_shipped)
     errors = np.abs(actual - past.held)[:, :, : first - GAP - max(horizons)]
     known = ~np.isnan(errors)
     naive = np.where(known, errors, 0.0).sum(axis=2) / np.maximum(known.sum(axis=2), 1)
@@ -116,7 +119,14 @@ def _learn(past: Past, tuning: Tuning, origin: int, effort: Effort) -> trees.Tre
 
 
 def _judge(
-    trace: TrainingTrace, simple: Array, median: Array, spread: Array, scale: Array, first: int, summed: Array
+    trace: TrainingTrace,
+    simple: Array,
+    median: Array,
+    spread: Array,
+    scale: Array,
+    first: int,
+    summed: Array,
+    from_shipped: Array,
 ) -> tuple[Array, Integers]:
     """Fills `median` with what was followed; the upper quantiles and the sources. The judge warms up a week before."""
     judge = Judge(len(trace.values), len(BaselineKind), trace.grid)
@@ -124,7 +134,9 @@ def _judge(
     source = np.full(median.shape, -1, dtype=np.int64)
     for step in range(max(0, first - trace.grid.week), trace.values.shape[1]):
         model = median[..., step].copy()  # what is followed takes its place, and it is judged later
-        answers = Answers(simple[..., step], model, spread[..., step], scale[:, step], summed[..., step])
+        answers = Answers(
+            simple[..., step], model, spread[..., step], scale[:, step], summed[..., step], from_shipped[..., step]
+        )
         forecast = judge.step(trace.values[:, step], answers)
         if step >= first:
             median[..., step], upper[..., step], source[..., step] = forecast.median, forecast.upper, forecast.source

@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast import messages
+from sprawl.intelligence.forecast import messages, shipped
 from sprawl.intelligence.forecast.baselines import BaselineKind
 from sprawl.intelligence.forecast.features import names
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
@@ -33,6 +33,8 @@ _FEWEST: Final = 64
 _NOBODY: Final = -1
 _AHEAD: Final = 2
 """Minutes that a node's clock may be ahead."""
+_LATE_STEPS: Final = 3
+"""A report that is older than this is no delayed report, but history that a formerly single node hands over."""
 _BYTES: Final = slice(0, 2)
 _BATCHES: Final = slice(2, 4)
 """Measures: the rows of `LoadReport.load` for in and out."""
@@ -52,20 +54,21 @@ class Forecaster:
     def __call__(self, message: bytes) -> bytes:
         match messages.question(message):
             case Begin() as begin:
-                self._bytes = MeasureForecaster(self._grid, begin.most, _BYTES)
-                self._batches = MeasureForecaster(self._grid, begin.most, _BATCHES)
-                return messages.pack(self._remember(begin.trees))
+                return messages.pack(self._begin(begin))
             case Take() as take:
                 self._take(take)
-                return messages.NOTHING
+                return messages.OUTDATED if self._bytes.outdated else messages.NOTHING
             case Foresee() as now:
                 return self._foresee(now.now_ms // 1000 // self._grid.step_seconds - 1)
             case Learn():
                 return messages.pack(self._learn())
 
-    def _remember(self, text: str) -> messages.Lesson:
+    def _begin(self, begin: Begin) -> messages.Lesson:
+        self._bytes = MeasureForecaster(self._grid, begin.most, _BYTES)
+        self._batches = MeasureForecaster(self._grid, begin.most, _BATCHES)
         try:
-            self._trees = Trees.from_text(text) if text else None
+            self._bytes.shipped = self._batches.shipped = shipped.load()
+            self._trees = Trees.from_text(begin.trees) if begin.trees else None
             if self._trees is not None and self._trees.features != len(names(len(BaselineKind) + 1)):
                 self._trees = None
                 raise ValueError("the stored forecast model is of another version: training a new one")
@@ -89,6 +92,8 @@ class Forecaster:
 
     def _foresee(self, last: int) -> bytes:
         """Forecasts from `last`, the step that has just ended."""
+        if self._bytes.outdated:
+            self._lesson = None
         expected = self._bytes.foresee(last, self._trees)
         batches = self._batches.foresee(last, self._trees)
         return messages.NOTHING if expected is None else messages.pack_expectation(replace(expected, batches=batches))
@@ -126,6 +131,7 @@ class MeasureForecaster:
     def __init__(self, grid: Grid, most: int, measure: slice) -> None:
         self._grid = grid
         self.history = History(grid, most, measure)
+        self.shipped: Trees | None = None
         self.online: Online | None = None
         self.looked_at = -1
         """The last step that `online` has processed."""
@@ -133,21 +139,34 @@ class MeasureForecaster:
         """Generation of the history for which `online` was created."""
         self._latest: Expectation | None = None
 
+    @property
+    def outdated(self) -> bool:
+        """True if history has arrived for steps that `online` processed long ago."""
+        return self.history.first_changed < self.looked_at - _LATE_STEPS
+
     def foresee(self, last: int, trees: Trees | None) -> Expectation | None:
         """Returns None while too little is known."""
         history = self.history
-        if self.online is None or self._generation != history.generation:
-            self.online = Online(history.room, self._grid)
-            past = range(history.span.start, min(history.span.stop, last))
+        if self.online is None or self._generation != history.generation or self.outdated:
+            self.online = Online(history.room, self._grid, self.shipped)
+            past = range(max(history.span.start, last - self._grid.history), last) if history.span else range(0)
             self.online.warm(history.values(past), past)
             self._generation = history.generation
             self.looked_at = last - 1
+        history.first_changed = last
+        seconds = self._grid.step_seconds
+        retrained = trees is not self.online.trees
         self.online.trees = trees
-        for step in range(max(self.looked_at + 1, last - self._grid.day), last + 1):
-            topics = history.topics() if step == last else None
-            forecast = self.online.step(history.at(step), float(step * self._grid.step_seconds), topics)
-            self._latest = self._expectation(self.online, forecast, (step + 1) * self._grid.step_seconds * 1000)
-            self.looked_at = step
+        if last > self.looked_at:
+            for step in range(max(self.looked_at + 1, last - self._grid.day), last):
+                self.online.step(history.at(step), float(step * seconds), None)
+            forecast = self.online.step(history.at(last), float(last * seconds), history.topics())
+            self.looked_at = last
+        elif retrained:
+            forecast = self.online.revise(float(self.looked_at * seconds), history.topics())
+        else:
+            return self._latest
+        self._latest = self._expectation(self.online, forecast, (self.looked_at + 1) * seconds * 1000)
         return self._latest
 
     def _expectation(self, online: Online, forecast: LoadForecast, at_ms: int) -> Expectation | None:
@@ -170,8 +189,9 @@ class History:
     """The load of all partitions in the last week, in steps of five minutes, from the reports of all nodes.
 
     Reports of one node must arrive in order; repeated ones are ignored. A value is a measure per second, in and out, of
-    a partition in one step; NaN if its leader sent no report. Rows stay the same until `generation` changes. Then there
-    are more rows, or the partitions with the least traffic were dropped for others.
+    a partition in one step; NaN if its leader sent no report. A row begins after the partition's first minute with
+    traffic, because idle time and a part of a minute would make the traffic look like a burst. Rows stay the same until
+    `generation` changes. Then there are more rows, or the partitions with the least traffic were dropped for others.
     """
 
     def __init__(self, grid: Grid, most: int, measure: slice = _BYTES) -> None:
@@ -183,6 +203,8 @@ class History:
         self.keys: list[TopicIdPartition] = []
         """The partition of each row."""
         self.generation = 0
+        self.first_changed = 0
+        """The earliest step that got a report since the reader set this field."""
         self._rows: dict[TopicIdPartition, int] = {}
         self._leader = np.full(_FEWEST, _NOBODY, dtype=np.int64)
         self._sums = np.zeros((_FEWEST, grid.history), dtype=np.float32)
@@ -211,6 +233,7 @@ class History:
             return
         self._last_minutes[node] = minute, not report.load.any()
         self._advance(step)
+        self.first_changed = min(self.first_changed, step)
         rows = self._rows_of(report)
         kept, column = rows != _NOBODY, step % self._grid.history
         rows, leads = rows[kept], report.leads[kept]
@@ -242,26 +265,29 @@ class History:
 
     def _advance(self, step: int) -> None:
         """Clears the columns that held the data of a week ago."""
+        self._oldest = step if self._newest < 0 else min(self._oldest, step)
         if step > self._newest:
             first = max(self._newest + 1, step - self._grid.history + 1)
             columns = np.arange(first, step + 1) % self._grid.history
             self._sums[:, columns] = 0
             self._known[:, columns] = 0
-            self._oldest = step if self._newest < 0 else self._oldest
             self._newest = step
 
     def _rows_of(self, report: LoadReport) -> Integers:
+        """Returns the row of each entry; `_NOBODY` for a partition that has none, or gets one now."""
         keys = [
             (report.topics[topic], partition)
             for topic, partition in zip(report.topic.tolist(), report.partition.tolist(), strict=True)
         ]
-        if any(key not in self._rows for key in keys):
-            self._find_room(sum(key not in self._rows for key in keys))
-            for key in keys:
-                if key not in self._rows and len(self.keys) < self.room:
-                    self._rows[key] = len(self.keys)
-                    self.keys.append(key)
-        return np.array([self._rows.get(key, _NOBODY) for key in keys], dtype=np.int64)
+        busy = (report.load.sum(axis=0) > 0).tolist()
+        new = [key for key, has_traffic in zip(keys, busy, strict=True) if has_traffic and key not in self._rows]
+        self._find_room(len(new))
+        rows = np.array([self._rows.get(key, _NOBODY) for key in keys], dtype=np.int64)
+        for key in new:
+            if key not in self._rows and len(self.keys) < self.room:
+                self._rows[key] = len(self.keys)
+                self.keys.append(key)
+        return rows
 
     def _find_room(self, wanted: int) -> None:
         """Adds rows up to the limit. Beyond it, drops the half with the least recent traffic."""

@@ -21,10 +21,12 @@ _QUANTILE_PACE: Final = 0.05
 _MEMORY: Final = 0.01
 _HALF_LIFE_DAYS: Final = 1.5
 _CREDIT_DAYS: Final = 0.5
-_CREDIT: Final = (0.95, 1.0, 0.96, 0.95)
+_CREDIT: Final = (0.95, 1.0, 0.96, 0.95, 0.9)
 """Assumed error of each `ForecastSource` before its own errors are known, relative to the best baseline."""
 _ERROR_MOST: Final = 100.0
 """Limit of a single error, in usual errors. With a lower limit, forecasts of periodic bursts would get no credit."""
+_ERROR_LEAST: Final = 0.005
+"""Errors below this part of the load count as equal, so that steady load does not choose its source by chance."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,10 +43,13 @@ class Answers:
     """[series]"""
     summed: Array | None = None
     """[horizon, series]: forecast of the weighted sum, if there is one."""
+    shipped: Array | None = None
+    """[horizon, series]: forecast of the shipped model, if there is one."""
 
-    def at(self, horizon: int) -> tuple[Array, Array, Array | None]:
-        """Returns the forecasts of the baselines, the trees and the weighted sum."""
-        return self.baselines[horizon], self.model[horizon], None if self.summed is None else self.summed[horizon]
+    def at(self, horizon: int) -> tuple[Array, Array, Array | None, Array | None]:
+        """Returns the forecasts of the baselines, the trees, the weighted sum and the shipped model."""
+        summed, shipped = (None if source is None else source[horizon] for source in (self.summed, self.shipped))
+        return self.baselines[horizon], self.model[horizon], summed, shipped
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,20 +74,24 @@ class Judge:
         for number, horizon in enumerate(self._horizons):
             if len(self._past) >= horizon:
                 then, promised = self._past[-horizon]
-                baselines, model, summed = then.at(number)
-                self._selection.learn(number, baselines, model, came, summed)
+                baselines, model, summed, shipped = then.at(number)
+                self._selection.learn(number, baselines, model, came, summed, shipped)
                 self._calibration.learn(number, promised.upper[number], came, then.scale)
         forecast = self._forecast(answers)
         self._past.append((answers, forecast))
         return forecast
 
+    def revise(self, answers: Answers) -> LoadForecast:
+        """Replaces the answers of the last step."""
+        forecast = self._forecast(answers)
+        self._past[-1] = answers, forecast
+        return forecast
+
     def _forecast(self, answers: Answers) -> LoadForecast:
         every = range(len(self._horizons))
         best = np.stack([self._selection.best(number) for number in every])
-        source = np.stack([self._selection.sources(number) for number in every])
         offers = np.stack([self._selection.offers(number, *answers.at(number)) for number in every])
-        unknown = np.isnan(np.take_along_axis(offers, source[:, None], axis=1)[:, 0])
-        source = np.where(unknown, int(ForecastSource.BASELINE), source)
+        source = np.stack([self._selection.sources(number, ~np.isnan(offers[number])) for number in every])
         median = np.maximum(np.take_along_axis(offers, source[:, None], axis=1)[:, 0], 0.0)
         upper = median + answers.spread + self._calibration.offset * answers.scale
         return LoadForecast(median, np.maximum(upper, 0.0), source, best)
@@ -116,15 +125,18 @@ class ForecastSource(IntEnum):
     SUM = 2
     BOTH = 3
     """The mean of the trees and the weighted sum."""
+    SHIPPED = 4
 
 
 class Selection:
     """Follows the source with the smallest recent errors, for each series and horizon.
 
-    The sources are the trees, the weighted sum, the mean of both, and the best recent baseline. Errors fade with a
-    half-life. A model that a change has made worse than the baseline is therefore replaced within hours, and can
-    return. An unexpected burst says little about the quality of a source, but could decide for days. Each error is
-    therefore limited to `_ERROR_MOST` usual ones.
+    The sources are the trees, the weighted sum, the mean of both, the shipped model, and the best recent baseline.
+    Sources begin at different times, so each is compared with the baseline on the steps that it has forecast.
+
+    Errors fade with a half-life. A model that a change has made worse than the baseline is therefore replaced within
+    hours, and can return. An unexpected burst says little about the quality of a source, but could decide for days.
+    Each error is therefore limited to `_ERROR_MOST` usual ones.
 
     If a series has only had whole numbers, its forecasts are rounded. Its median is a whole number, and other values
     have larger errors.
@@ -135,31 +147,47 @@ class Selection:
         self._credit = _CREDIT_DAYS * grid.day
         self._baselines = np.zeros((horizons, baselines, series))
         self._sources = np.zeros((horizons, len(ForecastSource), series))
+        self._rival = np.zeros(self._sources.shape)
+        """Errors of the baseline on the steps that each source has forecast."""
+        self._steps = np.zeros(self._sources.shape)
         self._usual = np.zeros((horizons, series))
         """Roots of the sources' mean errors. In roots, a burst hardly differs from other steps."""
-        self._weight = np.zeros((horizons, series))
         self._whole = np.ones(series, dtype=np.bool_)
 
-    def learn(self, horizon: int, baselines: Array, model: Array, came: Array, summed: Array | None = None) -> None:
+    def learn(
+        self,
+        horizon: int,
+        baselines: Array,
+        model: Array,
+        came: Array,
+        summed: Array | None = None,
+        shipped: Array | None = None,
+    ) -> None:
         """Learns from the actual values `came` and the forecasts for them; NaN: unknown.
 
-        `baselines` is `[baseline, series]`. `model` (of the trees) and `summed` are `[series]`.
+        `baselines` is `[baseline, series]`. `model` (of the trees), `summed` and `shipped` are `[series]`.
         """
         self._whole &= np.isnan(came) | (came == np.rint(came))
         known = ~(np.isnan(came) | np.isnan(baselines).any(axis=0))
-        followed = np.abs(self.offers(horizon, baselines, model, summed) - came)
-        rivals = known & ~np.isnan(followed).any(axis=0)
+        errors = np.maximum(np.abs(self.offers(horizon, baselines, model, summed, shipped) - came), _ERROR_LEAST * came)
+        judged = known & ~np.isnan(errors)
+        mean = np.where(judged, errors, 0.0).sum(axis=0) / np.maximum(judged.sum(axis=0), 1)
         self._fade(self._baselines[horizon], np.abs(baselines - came), known)
-        self._fade(self._usual[horizon], np.sqrt(followed.mean(axis=0)), rivals)
-        self._fade(self._weight[horizon], np.ones(len(came)), rivals)
-        most = _ERROR_MOST * (self._usual[horizon] / np.maximum(self._weight[horizon], 1e-9)) ** 2
-        self._fade(self._sources[horizon], np.minimum(followed, most), rivals)
+        self._fade(self._usual[horizon], np.sqrt(mean), known)
+        self._fade(self._steps[horizon], np.ones(len(came)), judged)
+        steps = np.maximum(self._steps[horizon, ForecastSource.BASELINE], 1e-9)
+        errors = np.minimum(errors, _ERROR_MOST * (self._usual[horizon] / steps) ** 2)
+        self._fade(self._sources[horizon], errors, judged)
+        self._fade(self._rival[horizon], errors[ForecastSource.BASELINE], judged)
 
-    def offers(self, horizon: int, baselines: Array, model: Array, summed: Array | None) -> Array:
-        """Returns the forecast of each `ForecastSource`: `[source, series]`."""
+    def offers(
+        self, horizon: int, baselines: Array, model: Array, summed: Array | None, shipped: Array | None = None
+    ) -> Array:
+        """Returns the forecast of each `ForecastSource`: `[source, series]`; NaN where it has none."""
         best = np.take_along_axis(baselines, self.best(horizon)[None], axis=0)[0]
         summed = model if summed is None else summed
-        offers = np.stack([model, best, summed, (model + summed) / 2])
+        shipped = np.full(len(model), np.nan) if shipped is None else shipped
+        offers = np.stack([model, best, summed, (model + summed) / 2, shipped])
         return np.where(self._whole, np.rint(offers), offers)
 
     def best(self, horizon: int) -> Integers:
@@ -167,14 +195,13 @@ class Selection:
         best: Integers = self._baselines[horizon].argmin(axis=0)
         return best
 
-    def sources(self, horizon: int) -> Integers:
-        """Returns the `ForecastSource` to follow for each series, if there is a model."""
-        weight = np.maximum(self._weight[horizon], 1e-9)
-        usual = self._sources[horizon, ForecastSource.BASELINE] / weight
-        usual = np.where(usual > 0, usual, 1.0)
-        errors = self._sources[horizon] + self._credit * np.array(_CREDIT)[:, None] * usual
-        sources: Integers = errors.argmin(axis=0)
-        return sources
+    def sources(self, horizon: int, offered: Mask) -> Integers:
+        """Returns the `ForecastSource` to follow for each series, among those `offered`: `[source, series]`."""
+        baseline = ForecastSource.BASELINE
+        usual = self._sources[horizon, baseline] / np.maximum(self._steps[horizon, baseline], 1e-9)
+        credit = self._credit * np.where(usual > 0, usual, 1.0)
+        ratios = (self._sources[horizon] + np.array(_CREDIT)[:, None] * credit) / (self._rival[horizon] + credit)
+        return np.where(offered.any(axis=0), np.where(offered, ratios, np.inf).argmin(axis=0), int(baseline))
 
     def _fade(self, errors: Array, latest: Array, known: Mask) -> None:
         errors[...] = np.where(known, self._keep * errors + latest, errors)

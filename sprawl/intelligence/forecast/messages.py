@@ -63,7 +63,7 @@ class Expectation:
     """[horizon, partition]: bytes per second."""
     upper: Array
     by: str
-    """Source of most of the expected load: `model` or `baseline`."""
+    """Source of most of the expected load: `model`, shipped or learned here, or `baseline`."""
     errors: dict[str, float] = field(default_factory=dict)
     """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
     batches: Expectation | None = None
@@ -128,6 +128,8 @@ def expectation(data: bytes) -> Expectation | None:
 
 
 NOTHING: Final = b"{}\n"
+OUTDATED: Final = b'{"outdated": true}\n'
+"""The answer to `Take` if older history has arrived, so that the node should ask for a forecast and a lesson again."""
 
 
 def _line(fields: dict[str, Any]) -> bytes:

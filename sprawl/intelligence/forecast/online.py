@@ -1,19 +1,20 @@
 """Forecasts step by step on a node; `tools.forecast` evaluates the same method on recorded data.
 
 Each step takes one value per series, NaN where none was counted, and returns a `LoadForecast`. Baselines are tuned by
-their errors so far. Trees come from a `Lesson`. The errors of forecasts are kept as parts of the actual load, and fade
-with a half-life of a day.
+their errors so far. Trees come from a `Lesson`, and compete with the shipped model. The errors of forecasts are kept as
+parts of the actual load, and fade with a half-life of a day.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from dataclasses import replace
 from enum import IntEnum
 from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast import sums
+from sprawl.intelligence.forecast import shipped, sums
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, tune, untuned
 from sprawl.intelligence.forecast.features import ahead, look_back, scale_of, topic_context, usable
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask, SeriesRings
@@ -31,7 +32,9 @@ class Whose(IntEnum):
 
 
 class Online:
-    def __init__(self, series: int, grid: Grid) -> None:
+    def __init__(self, series: int, grid: Grid, shipped_trees: Trees | None = None) -> None:
+        assert shipped_trees is None or grid == shipped.GRID, "the shipped model knows one grid"
+        self._shipped = shipped_trees
         self._grid = grid
         self._series = series
         self._baselines = Baselines(series, grid)
@@ -51,11 +54,15 @@ class Online:
         self._came = np.zeros(len(Whose))
 
     def warm(self, values: Array, steps: range) -> None:
-        """Processes past values, `[series, step]`, to tune baselines and judge without using trees."""
+        """Processes past values, `[series, step]`, to tune baselines and judge without the cluster's trees.
+
+        The shipped model forecasts only the last day of them, because a week would take minutes.
+        """
         for column in range(len(steps)):
             if column % self._grid.day == self._grid.hour:
                 self.tune()
-            self.step(values[:, column], float(steps[column] * self._grid.step_seconds), None)
+            at = float(steps[column] * self._grid.step_seconds)
+            self.step(values[:, column], at, None, with_shipped=len(steps) - column <= shipped.WINDOW)
         self.tune()
 
     def tune(self) -> None:
@@ -64,7 +71,7 @@ class Online:
         chosen = np.where(begun[:, None], tuned.chosen, self.tuning.chosen)
         self.tuning = Tuning(chosen, np.where(begun, tuned.base, self.tuning.base))
 
-    def step(self, values: Array, at: float, topics: Integers | None) -> LoadForecast:
+    def step(self, values: Array, at: float, topics: Integers | None, *, with_shipped: bool = True) -> LoadForecast:
         """Processes one step. `at` is in UTC seconds. `topics` numbers each series' topic; None skips the trees."""
         self._look_at_errors(values)
         candidates = self._baselines.observe(values)
@@ -72,14 +79,25 @@ class Online:
         self._rings.add(values)
         simple = self.tuning.baselines(candidates)
         answers = self._answers(simple, at, topics)
+        if with_shipped:
+            answers = self._with_shipped(answers)
         forecast = self._judge.step(values, answers)
-        best = np.take_along_axis(simple, forecast.baseline[:, None], axis=1)[:, 0]
-        self._expected.append(np.stack([forecast.median[_WATCHED], answers.model[_WATCHED], best[_WATCHED]]))
+        self._expected.append(_watched(answers, forecast))
+        return forecast
+
+    def revise(self, at: float, topics: Integers) -> LoadForecast:
+        """Forecasts from the last step again, with the present trees and tuning."""
+        simple = self.tuning.baselines(self._candidates[-1].astype(np.float64))
+        answers = self._with_shipped(self._answers(simple, at, topics))
+        forecast = self._judge.revise(answers)
+        self._expected[-1] = _watched(answers, forecast)
         return forecast
 
     def known(self) -> Mask:
-        """Returns the series that can be forecast: those with reports for the last hour."""
-        return usable(self._rings.window(self._grid.hour)) & ~self._rings.silent(self._grid.hour * 2)
+        """Returns the series that can be forecast: those with two steps of history, or an hour without the shipped
+        model."""
+        steps = self._grid.hour if self._shipped is None else shipped.LEAST_STEPS
+        return usable(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
 
     def errors(self) -> dict[Whose, float]:
         """Returns recent errors 15 minutes ahead, as parts of the actual load, for the sources where they are known."""
@@ -111,6 +129,13 @@ class Online:
         scale = np.where(np.isnan(self._scale), 1.0, self._scale)
         return Answers(simple, model, spread, scale, None if self.trees.weights is None else summed)
 
+    def _with_shipped(self, answers: Answers) -> Answers:
+        """Adds the shipped model's forecast. Its spread serves where the cluster's trees give none."""
+        if self._shipped is None:
+            return answers
+        median, spread = shipped.forecast(self._shipped, self._rings.window(shipped.WINDOW))
+        return replace(answers, shipped=median, spread=np.where(np.isnan(answers.model), spread, answers.spread))
+
     def _scales(self, rows: Integers) -> Array:
         """Updates the scales without trees. Once an hour is enough, because a week must be processed within a
         minute."""
@@ -135,3 +160,12 @@ class Online:
             fade = 0.5 ** (1 / self._grid.day)
             self._missed = fade * self._missed + np.where(both_known, np.abs(then - came), 0.0).sum(axis=1)
             self._came = fade * self._came + np.where(both_known, came, 0.0).sum(axis=1)
+
+
+def _watched(answers: Answers, forecast: LoadForecast) -> Array:
+    """Returns `[whose, series]`. The model is the cluster's own where it has one, and else the shipped one."""
+    baselines, model, _, from_shipped = answers.at(_WATCHED)
+    if from_shipped is not None:
+        model = np.where(np.isnan(model), from_shipped, model)
+    best = np.take_along_axis(baselines, forecast.baseline[_WATCHED][None], axis=0)[0]
+    return np.stack([forecast.median[_WATCHED], model, best])

@@ -26,13 +26,13 @@ UPPER: Final = 0.9
 QUANTILES: Final = (MEDIAN, UPPER)
 ROUNDS: Final = 110
 """Limit for forecasting 2,000 partitions within a fifth of a second."""
-_ASKED_THREADS: Final = 2
-"""More threads give the same results faster; the trees take most of a forecast's time."""
+_LEAVES: Final = 47
+_ROWS_FOR_TWO_THREADS: Final = 500
+"""Two threads give the same results faster; the trees take most of a large forecast's time."""
 _HEAD: Final = re.compile(r"^=== horizon (\d+) quantile ([0-9.]+)\n", re.MULTILINE)
 _SUMMED: Final = "=== weights of the sum\n"
 _SETTINGS: Final[dict[str, str | int | float | bool]] = {
     "objective": "quantile",
-    "num_leaves": 47,
     "learning_rate": 0.1,
     "min_child_samples": 80,
     "feature_fraction": 0.5,
@@ -71,8 +71,9 @@ class Trees:
 
     def quantiles(self, horizon: int, features: Array) -> tuple[Array, Array]:
         """Returns the median and the upper quantile, in scales. `horizon` is the index of the horizon."""
+        threads = 2 if len(features) >= _ROWS_FOR_TWO_THREADS else 1
         median, upper = (
-            np.asarray(self._boosters[horizon, quantile].predict(features, num_threads=_ASKED_THREADS))
+            np.asarray(self._boosters[horizon, quantile].predict(features, num_threads=threads))
             for quantile in QUANTILES
         )
         return median, np.maximum(median, upper)
@@ -101,12 +102,12 @@ class Trees:
         return cls(boosters, np.array(json.loads(summed), dtype=np.float64) if summed else None)
 
 
-def learn(horizons: Sequence[TreeRows], rounds: int) -> Trees:
-    *_, learnt = learnt_by_horizon(horizons, rounds)
+def learn(horizons: Sequence[TreeRows], rounds: int, leaves: int = _LEAVES) -> Trees:
+    *_, learnt = learnt_by_horizon(horizons, rounds, leaves)
     return learnt
 
 
-def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int) -> Iterator[Trees]:
+def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int, leaves: int = _LEAVES) -> Iterator[Trees]:
     """Trains one horizon after the other, so that callers can do other work in between. The last result is complete."""
     library = load_library()
     boosters = {}
@@ -117,7 +118,8 @@ def learnt_by_horizon(horizons: Sequence[TreeRows], rounds: int) -> Iterator[Tre
             rows.features, rows.target, weight=rows.weight, params=dict(_SETTINGS), free_raw_data=False
         )
         for quantile in QUANTILES:
-            boosters[horizon, quantile] = library.train({**_SETTINGS, "alpha": quantile}, data, rounds)
+            settings = {**_SETTINGS, "num_leaves": leaves, "alpha": quantile}
+            boosters[horizon, quantile] = library.train(settings, data, rounds)
         yield Trees(boosters, weights)
 
 

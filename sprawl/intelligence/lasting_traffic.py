@@ -1,0 +1,49 @@
+"""Decides whether a cluster has enough traffic to start the forecaster, whose process takes about 100 MB."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
+from sprawl.metadata.image import MetadataImage
+from sprawl_protocol.batches import headers
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import records_of
+
+BUSY_MINUTES: Final = 5
+_DAY_MINUTES: Final = 1440
+
+
+class LastingTraffic:
+    """Traffic lasts once clients have used their topics in `BUSY_MINUTES` minutes of one day."""
+
+    def __init__(self) -> None:
+        self._minutes: set[int] = set()
+
+    @property
+    def busy_minutes(self) -> int:
+        return len(self._minutes)
+
+    @property
+    def lasts(self) -> bool:
+        return self.busy_minutes >= BUSY_MINUTES
+
+    def take(self, batches: bytes | bytearray, now_ms: int, image: MetadataImage) -> None:
+        """Takes record batches of load reports. Reads none once traffic lasts."""
+        oldest = now_ms // MINUTE_MS - _DAY_MINUTES
+        for position, header in headers(batches):
+            if self.lasts:
+                return
+            if header.is_control or header.max_timestamp // MINUTE_MS < oldest:
+                continue
+            try:
+                reports = [parse(bytes(record.value or b"")) for record in records_of(batches, position)]
+            except (ProtocolError, ValueError):
+                continue  # `ClusterLoad` logs the same batch
+            self._minutes.update(report.minute for report in reports if _has_clients(report, image))
+            self._minutes = {minute for minute in self._minutes if minute >= oldest}
+
+
+def _has_clients(report: LoadReport, image: MetadataImage) -> bool:
+    busy = (report.topics[number] for number in set(report.topic[report.load.any(axis=0)].tolist()))
+    return any(topic in image.topics_by_id and not image.topics_by_id[topic].internal for topic in busy)

@@ -1,0 +1,129 @@
+"""Trains the model that ships with Sprawl, or measures it: `python -m tools.forecast.ship --help`.
+
+The same traces and the same version of LightGBM give the same file. Each row is a window of a series whose older part
+is hidden, as in a young cluster. Half of the series are sums of two to four others, because a partition carries the
+traffic of many sources.
+"""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Annotated, Final
+
+import numpy as np
+import typer
+from numpy.lib.stride_tricks import sliding_window_view
+
+from sprawl.intelligence.forecast import shipped, trees
+from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array, filled
+from sprawl.intelligence.forecast.online import Online
+from sprawl.intelligence.forecast.shipped import GRID, WINDOW, LastDay
+from tools.forecast import traces
+from tools.forecast.traces import TraceFamily
+
+LICENSED: Final = ("cloud", "tweets")
+"""The families under the MIT licence, which `shipped.LICENSE` names. The model learns from no others."""
+AGES: Final = (2, 3, 4, 6, 12, 24, 36, 100, WINDOW, WINDOW, WINDOW)
+"""Known steps of a row, drawn evenly."""
+_SEED: Final = 1
+_ROWS_A_SERIES: Final = 3000
+_ROUNDS: Final = 100
+_LEAVES: Final = 15
+_AHEAD: Final = max(GRID.horizons)
+_MEASURED_AGES: Final = (2, GRID.hour, WINDOW)
+_MEASURED_ROWS: Final = 200
+
+app = typer.Typer(add_completion=False, rich_markup_mode=None, pretty_exceptions_enable=False)
+Directory = Annotated[Path, typer.Argument(exists=True, file_okay=False, help="Traces: series,timestamp,count.")]
+
+
+def learn(families: Sequence[TraceFamily], rows_a_series: int = _ROWS_A_SERIES, rounds: int = _ROUNDS) -> trees.Trees:
+    rng = np.random.default_rng(_SEED)
+    series = [_from_midnight(family, row) for family in families for row in range(len(family.series))]
+    series += [_sum_of_some(series, rng) for _ in series]
+    tables = [_rows(_windows(values, rows_a_series, rng), rng) for values in series]
+    horizons = [
+        trees.TreeRows(
+            np.vstack([rows.features for rows in horizon]),
+            np.hstack([rows.target for rows in horizon]),
+            np.hstack([rows.weight for rows in horizon]),
+        )
+        for horizon in zip(*tables, strict=True)
+    ]
+    return trees.learn(horizons, rounds, _LEAVES)
+
+
+def _from_midnight(family: TraceFamily, row: int) -> Array:
+    """Returns the known part of a series from its first midnight on, as multiples of its mean."""
+    known = np.flatnonzero(~np.isnan(family.values[row]))
+    first = known[0] + -(family.starts[row] // GRID.step_seconds + known[0]) % GRID.day
+    values = filled(family.values[row : row + 1])[0, first : known[-1] + 1]
+    return np.asarray(values / values.mean())
+
+
+def _sum_of_some(series: Sequence[Array], rng: np.random.Generator) -> Array:
+    parts = [series[number] for number in rng.integers(len(series), size=rng.integers(2, 5))]
+    steps = min(map(len, parts))
+    return np.asarray(np.sum([rng.lognormal() * part[:steps] for part in parts], axis=0))
+
+
+def _windows(values: Array, count: int, rng: np.random.Generator) -> Array:
+    """Returns `[row, step]`: `WINDOW` steps of the past, and the steps up to the longest horizon."""
+    windows = sliding_window_view(values, WINDOW + _AHEAD)
+    return np.array(windows[rng.integers(len(windows), size=count)])
+
+
+def _rows(windows: Array, rng: np.random.Generator) -> list[trees.TreeRows]:
+    """Returns the rows of each horizon. Their weights make the errors of all series count the same."""
+    hidden = np.arange(WINDOW) < WINDOW - rng.choice(AGES, len(windows))[:, None]
+    day = LastDay.of(np.where(hidden, np.nan, windows[:, :WINDOW]))
+    tables = []
+    for horizon in GRID.horizons:
+        change = windows[:, WINDOW - 1 + horizon] - windows[:, WINDOW - 1]
+        weight = np.minimum(day.scale / (np.abs(change).mean() + 1e-9), 20.0)
+        tables.append(trees.TreeRows(day.features(horizon), np.clip(change / day.scale, -50, 50), weight))
+    return tables
+
+
+@app.command()
+def train(directory: Directory) -> None:
+    """Train the model on cloud.csv.gz and tweets.csv.gz, and write it into the source tree."""
+    families = [family for family in traces.read(directory).families if family.name in LICENSED]
+    if len(families) != len(LICENSED):
+        raise typer.BadParameter(f"{directory} needs the traces {' and '.join(LICENSED)}, in steps of five minutes")
+    path = Path(shipped.__file__).with_name(shipped.FILE)
+    path.write_bytes(gzip.compress(learn(families).to_text().encode(), mtime=0))
+    typer.echo(f"{path}: {path.stat().st_size} bytes")
+
+
+@app.command()
+def measure(directory: Directory) -> None:
+    """Compare a young cluster with the model to one without it, on the traces that the model has not learned from."""
+    rng = np.random.default_rng(_SEED)
+    series = [
+        _from_midnight(family, row)
+        for family in traces.read(directory).families
+        if family.name not in LICENSED and family.grid == GRID
+        for row in range(len(family.series))
+    ]
+    windows = np.vstack([_windows(values, _MEASURED_ROWS, rng) for values in series])
+    came = windows[:, WINDOW - 1 + np.array(GRID.horizons)].T
+    typer.echo(f"{len(series)} series; horizons of {HORIZON_MINUTES} minutes")
+    for age in _MEASURED_AGES:
+        errors, covered = [], []
+        for model in (shipped.load(), None):
+            online = Online(len(windows), GRID, model)
+            online.warm(windows[:, WINDOW - age : WINDOW - 1], range(age - 1))
+            forecast = online.step(windows[:, WINDOW - 1], 0.0, None)
+            errors.append(np.abs(forecast.median - came).reshape(len(came), len(series), -1).mean(axis=2))
+            covered.append(np.mean(came <= np.maximum(forecast.upper, forecast.median)))
+        typer.echo(
+            f"{age * GRID.step_seconds // 60} minutes of history: {np.mean(errors[0] / errors[1], axis=1).round(2)} "
+            f"of the baselines' error; {covered[0]:.0%} below the upper quantile, {covered[1]:.0%} without the model"
+        )
+
+
+if __name__ == "__main__":
+    app(prog_name="python -m tools.forecast.ship")
