@@ -131,11 +131,11 @@ groups:
           summary: "{{ $value | humanize1024 }}B are free on the disk of {{ $labels.instance }}: free or add disk space before writes are refused"
       - alert: SprawlDiskFilling
         expr: >-
-          predict_linear(sprawl_disk_free_bytes[6h], 3 * 86400) < 0 and predict_linear(sprawl_disk_free_bytes[1h], 3 * 86400) < 0 and sprawl_disk_free_bytes offset 3h
-        for: 10m
+          sprawl_disk_full_in_seconds < 6 * 3600 or (sprawl_disk_full_in_seconds < 3 * 86400 and predict_linear(sprawl_disk_free_bytes[1h], 3 * 86400) < 0 and sprawl_disk_free_bytes offset 1h)
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "the disk of {{ $labels.instance }} will be full in less than three days at the rate of the last hours: free or add disk space"
+          summary: "the disk of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }} at its recent rate: shorten retention, or free or add disk space"
       - alert: SprawlDiskSlow
         expr: >-
           sprawl_disk_slow > 0

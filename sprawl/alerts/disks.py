@@ -11,6 +11,7 @@ from sprawl.reporting.slow_disk import sync_time_text
 
 _LEAST_FREE_PART: Final = 0.05
 _FILLING_DAYS: Final = 3
+_SOON_HOURS: Final = 6
 _SLOW_SYNC_SECONDS: Final = 0.25
 
 
@@ -49,20 +50,24 @@ def disk_nearly_full(watch: WatchedNode) -> Conditions:
 @AlertKind(
     "SprawlDiskFilling",
     Level.WARNING,
-    after=600,
-    expr=f"predict_linear(sprawl_disk_free_bytes[6h], {_FILLING_DAYS} * 86400) < 0 and "
-    f"predict_linear(sprawl_disk_free_bytes[1h], {_FILLING_DAYS} * 86400) < 0 and sprawl_disk_free_bytes offset"
-    " 3h",
-    summary="the disk of $instance will be full in less than three days at the rate of the last hours: free or add "
-    "disk space",
+    after=300,
+    expr=f"sprawl_disk_full_in_seconds < {_SOON_HOURS} * 3600 or (sprawl_disk_full_in_seconds < {_FILLING_DAYS} * 86400"
+    f" and predict_linear(sprawl_disk_free_bytes[1h], {_FILLING_DAYS} * 86400) < 0 and sprawl_disk_free_bytes offset"
+    " 1h)",
+    summary="the disk of $instance will be full in {{ $value | humanizeDuration }} at its recent rate: shorten "
+    "retention, or free or add disk space",
 )
 def disk_filling(watch: WatchedNode) -> Conditions:
-    """At the rate of the last hours, the disk will be full in less than three days. [Make
+    """At the rate of the last ten minutes, the disk will be full within six hours. If the rate has lasted for an hour,
+    the alert fires three days ahead. A log counts only until its retention deletes as much as arrives. [Make
     room](operations.md#a-disk-is-full)."""
     days = watch.filling.days_left()
-    if days is not None and days < _FILLING_DAYS:
-        cause = f"disk full in {days:.1f} days at the rate of the last hours"
-        yield ActiveCondition(THIS_NODE, days, cause, "free or add disk space")
+    if days is None or days >= _FILLING_DAYS:
+        return
+    if days * 24 < _SOON_HOURS or watch.filling.has_shrunk_for_an_hour(_FILLING_DAYS):
+        left = f"{days:.1f} days" if days >= 1 else f"{days * 24:.1f} hours"
+        cause = f"disk full in {left} at its recent rate"
+        yield ActiveCondition(THIS_NODE, days, cause, "shorten retention, or free or add disk space")
 
 
 @AlertKind(

@@ -17,6 +17,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.collectors.cluster import ClusterMetrics
+from sprawl.collectors.disk_use import limited_logs
 from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, measure_forecast
 from sprawl.collectors.group_health import GroupHealth
 from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, measure_shares
@@ -239,7 +240,9 @@ class Watch:
         self.ailments = await finish_in_turns(self.partitions.counting_ailments())
         clock = self._runtime.clock
         self.harm = self.services.listeners.harm.look(clock.monotonic(), clock.wall_ms() / 1000)
-        self.filling.note(clock.monotonic(), self.free_bytes())
+        if self.filling.is_due(clock.monotonic()):
+            logs = await limited_logs(self.services.logs.logs, clock.wall_ms())
+            self.filling.note(clock.monotonic(), self.free_bytes(), logs)
         changes = self._evaluate(self._rules.of_node)
         self.services.diagnosis.alerts = self.alerts.firing
         self._report(changes)
@@ -363,6 +366,11 @@ class Watch:
         )
         registry.gauge("sprawl_store_memory_bytes", "Bytes of records in memory.", lambda: services.logs.budget.used)
         registry.gauge("sprawl_disk_free_bytes", "Free bytes on the disk of the data directory.", self.free_bytes)
+        registry.gauge(
+            "sprawl_disk_full_in_seconds",
+            "Time until the disk is full, by its recent rate and retention. Missing unless it fills.",
+            self.filling.seconds_left,
+        )
         registry.gauge("sprawl_disk_total_bytes", "Size of the disk of the data directory.", self.total_bytes)
         registry.gauge(
             "sprawl_disk_sync_seconds",

@@ -85,8 +85,8 @@ class DiskFigures(Struct, kw_only=True):
     used_bytes: Annotated[int | None, "Of the whole disk, which other nodes and programs may share."] = None
     log_bytes: Annotated[int | None, "The part of `used_bytes` that this node's partitions take."] = None
     free_bytes: int | None = None
-    fills: Annotated[bool | None, "True if the free space shrinks. Null in the first three hours of the node."] = None
-    days_until_full: Annotated[float | None, "At the rate of the last hours; null unless `fills` is true."] = None
+    fills: Annotated[bool | None, "True if the disk is expected to get full. Null in the first ten minutes."] = None
+    days_until_full: Annotated[float | None, "By the recent rate and retention; null unless `fills` is true."] = None
     sync_ms: Annotated[float | None, "Mean time of recent syncs, or the age of a sync that does not end."] = None
 
 

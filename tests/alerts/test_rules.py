@@ -46,6 +46,10 @@ def size(nodes, advised):
     }
 
 
+def filling(days, *, has_lasted):
+    return SimpleNamespace(days_left=lambda: days, has_shrunk_for_an_hour=lambda _: has_lasted)
+
+
 def kept(*rows):
     return {"services.tiers.service.former": {"s3://bucket": SimpleNamespace(listed=rows)}}
 
@@ -78,7 +82,9 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("DiskFull", {"services.logs.full": True, "free_bytes()": 0}, {"node": 0}),
         ("DiskNearlyFull", {"free_bytes()": 4, "total_bytes()": 100}, {"node": 0.04}),
         ("DiskNearlyFull", {"free_bytes()": 50, "total_bytes()": 100}, {}),
-        ("DiskFilling", {"filling.days_left()": 2.0}, {"node": 2}),
+        ("DiskFilling", {"filling": filling(2.0, has_lasted=True)}, {"node": 2}),
+        ("DiskFilling", {"filling": filling(2.0, has_lasted=False)}, {}),
+        ("DiskFilling", {"filling": filling(0.125, has_lasted=False)}, {"node": 0.125}),
         ("DiskFilling", {"filling.days_left()": 4.0}, {}),
         ("SyncsSlow", {"services.disks.sync_ms": 400, "services.disks.is_slow": False}, {"node": 0.4}),
         ("SyncsSlow", {"services.disks.sync_ms": 400, "services.disks.is_slow": True}, {}),

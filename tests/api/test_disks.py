@@ -40,7 +40,7 @@ async def test_node_describes_its_disk(tmp_path):
 async def test_days_until_full_follow_the_free_space(tmp_path, bytes_per_day, days):
     async with asked(tmp_path) as api:
         filling = api.world.watch.filling
-        filling._seen.clear()
+        filling._samples.clear()
         for now in range(0, 4 * 3600, 60):
             filling.note(now, int(10**10 - bytes_per_day * now / DAY))
         [disk] = await api.get("/v1/disks")

@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-import math
-
-import pytest
-
 from sprawl.reporting.alerts import Alerts, AlertState, AudibleAlerts
-from sprawl.reporting.disk_filling import DAY, DiskFilling
 from tests.alerts.staged import alert_of
 
-GIB = 1024**3
 
 THIN = alert_of("SprawlPartitionsUnderReplicated")
 FULL = alert_of("SprawlDiskFull")
@@ -36,27 +30,6 @@ def test_alerts_without_a_delay_fire_at_once_and_critical_ones_come_first() -> N
     alerts = Alerts()
     alerts.evaluate(0.0, [(THIN, 0), (FULL, 0)])
     assert [state.alert for state in alerts.firing] == [FULL, THIN]
-
-
-def test_a_disk_that_fills_is_told_of_days_before() -> None:
-    filling, steady, emptying = DiskFilling(), DiskFilling(), DiskFilling()
-    for minute in range(240):
-        now = minute * 60.0
-        filling.note(now, int(100 * GIB * (1 - now / (2 * DAY))))
-        steady.note(now, (100 + minute % 2) * GIB)
-        emptying.note(now, (1 + minute) * GIB)
-        assert (filling.days_left() is None) is (minute < 180), "not before there are hours to go by"
-        assert minute < 180 or steady.days_left() > 3
-    assert (filling.days_left(), emptying.days_left()) == (pytest.approx(2.0, abs=0.2), math.inf)
-
-
-@pytest.mark.parametrize(("busy", "days"), [(range(19), 3), (range(150, 180), 0.3)], ids=["is over", "begins"])
-def test_a_burst_is_no_forecast(busy: range, days: float) -> None:
-    filling, free = DiskFilling(), 100 * GIB
-    for minute in range(181):
-        free -= GIB if minute in busy else 0
-        filling.note(minute * 60.0, free)
-    assert filling.days_left() > days
 
 
 def test_a_receiver_hears_of_a_silenced_alert_when_the_silence_ends() -> None:

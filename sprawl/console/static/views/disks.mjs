@@ -19,7 +19,7 @@ function Sync({ disk }) {
 function FullIn({ disk }) {
   if (disk.unknown) return "–";
   if (disk.free_bytes === 0) return html`<${Badge} tone="bad">full<//>`;
-  if (disk.fills === null) return html`<span class="muted" title="A broker needs three hours to tell.">not known yet</span>`;
+  if (disk.fills === null) return html`<span class="muted" title="A broker needs ten minutes to tell.">not known yet</span>`;
   if (!disk.fills) return "not filling";
   const days = disk.days_until_full;
   if (days < FEW_DAYS) return html`<${Badge} tone="warn">${duration(days * 86400)}<//>`;
