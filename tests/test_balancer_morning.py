@@ -57,7 +57,7 @@ class Morning:
         self.services = [each.built[0] for each in nodes]
         self._looked = asyncio.Event()
         for each in self.services:
-            each.balancer.service.looked = lambda _: self._looked.set()
+            each.balancer.service.looked = lambda *_: self._looked.set()
 
     async def begin(self) -> None:
         await self.services[0].quorum.until(self._complete)

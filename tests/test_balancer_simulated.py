@@ -11,6 +11,7 @@ import numpy as np
 from msgspec import to_builtins
 
 from sprawl.calls.node_calls import CallUser
+from sprawl.contract.loads import NodeLoad
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.metadata.image import MetadataImage
@@ -174,3 +175,62 @@ def test_another_controller_remembers_and_can_take_back() -> None:
         assert {(await one.leaders())[each] for each in returned} == {1}, "it is paused"
 
     tell(story, sprawl_balancer_mode="auto")
+
+
+def overload_node_1(one: Story, latency_ms: Callable[[int], float]) -> None:
+    """Lets all nodes report an overload, with a latency by the number of leaders that node 1 has left."""
+    one.load = (0.2, 0.2)
+    for member in one.cluster.members.values():
+        assert member.node is not None
+        services = member.node.services
+        assert services is not None
+
+        async def load(*_: object, image: Callable[[], MetadataImage] = services.image) -> NodeLoad:
+            led = sum(each.leader == 1 for each in image().topics[TOPIC].partitions)
+            return NodeLoad(full=1.2, wait_ms=0.0, produce_p50_ms=latency_ms(led), records_per_second=100.0)
+
+        async def no_recent_outlook() -> None: ...
+
+        services.metadata.calls._methods["load"] = load
+        services.balancer.service._recent_outlook = no_recent_outlook
+
+
+async def begin_reports(one: Story) -> None:
+    """The balancer watches the nodes once they have had traffic, and so have a topic for their reports."""
+    assert one.controller.node is not None
+    assert one.controller.node.services is not None
+    monitor = one.controller.node.services.balancer.load_monitor
+    assert monitor is not None
+    while len(one.controller.node.services.image().brokers) < 3:
+        await asyncio.sleep(0.1)
+    await one.controller.machine.run(monitor._topic.make())
+
+
+def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay() -> None:
+    async def story(one: Story) -> None:
+        await begin_reports(one)
+        began = asyncio.get_running_loop().time()
+        overload_node_1(one, lambda led: 20.0 * led)
+        led = await one.until_led_by(lambda found: found.count(1) == 4)
+        assert asyncio.get_running_loop().time() - began < 30
+        await asyncio.sleep(60)
+        (check,) = await events(one.operator, "balance-check")
+        assert (check["harmed"], check["before_ms"], check["after_ms"]) == (False, 120, 80)
+        assert await one.leaders() == led
+
+    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
+
+
+def test_moves_that_harm_clients_are_taken_back_and_not_tried_again() -> None:
+    async def story(one: Story) -> None:
+        await begin_reports(one)
+        overload_node_1(one, lambda led: 46.0 if led == PARTITIONS else 70.0)
+        await one.until_led_by(lambda found: found.count(1) == 4)
+        await one.until_led_by(lambda found: found.count(1) == PARTITIONS)
+        await asyncio.sleep(65)
+        moves = await one.order("history", limit=100)
+        assert [bool(each["undoes"]) for each in moves] == [False, False, True, True]
+        assert moves[-1]["reason"].startswith("taken back: records took about 46 ms before, and 70 ms after")
+        assert "no move would help" in (await one.order("state"))["held"]
+
+    tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")

@@ -79,6 +79,7 @@ class ExpectedLoadMetrics:
         )
 
     def hottest(self) -> Mapping[tuple[str, int], float]:
+        """Takes the median, because the upper value is only a guess far beyond the traffic that nodes have carried."""
         outlook = self._outlook()
         if outlook is None:
             return {}
@@ -88,7 +89,7 @@ class ExpectedLoadMetrics:
 
         if Goal.CPU not in outlook.expected:
             return {}
-        most = np.nan_to_num(np.maximum(outlook.expected[Goal.CPU].upper.max(axis=0), outlook.load[Goal.CPU]))
+        most = np.nan_to_num(np.maximum(outlook.expected[Goal.CPU].median.max(axis=0), outlook.load[Goal.CPU]))
         topics = self._image().topics_by_id
         found = [(outlook.partitions[at], float(most[at])) for at in np.argsort(-most)[:HOTTEST].tolist()]
         return {

@@ -13,14 +13,14 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
 from sprawl.client.topic_client import EARLIEST
 from sprawl.intelligence.lasting_traffic import LastingTraffic
 from sprawl.intelligence.load.diary import LocalReports, hours
 from sprawl.intelligence.load.meter import SPAN_SECONDS, Lags
-from sprawl.intelligence.load.report import MINUTE_MS, LoadReporter
+from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, LoadReporter
 from sprawl.internal_topics.common_topic import CommonTopic, TopicDependencies
 from sprawl.metadata.image import LOAD_TOPIC
 from sprawl.partitions.partition import Partition
@@ -96,12 +96,22 @@ class LoadMonitor:
             return None
         now_ms = self._clock.wall_ms()
         if self._outlook is None or now_ms - self._outlook.at_ms >= MINUTE_MS:
-            self._outlook = self._cluster_load.outlook(now_ms, self._quorum.image)
-            if self._outlook is not None and (expected := self.latest()) is not None:
-                from sprawl.intelligence.load.present import looking_ahead
-
-                self._outlook = looking_ahead(self._outlook, expected)
+            self._outlook = self.outlook_with(())
         return self._outlook
+
+    def outlook_with(self, recent: Sequence[LoadReport]) -> Outlook | None:
+        """Returns a new outlook, in which reports of the last seconds replace the last minute of their nodes."""
+        if self._cluster_load is None:
+            return None
+        outlook = self._cluster_load.outlook(self._clock.wall_ms(), self._quorum.image, recent)
+        if outlook is None or (expected := self.latest()) is None:
+            return outlook
+        from sprawl.intelligence.load.present import looking_ahead
+
+        return looking_ahead(outlook, expected)
+
+    def recent_report(self) -> bytes | None:
+        return self._reporter.recent()
 
     def past(self) -> Past:
         """Returns the usage of all nodes since this time yesterday; empty on nodes other than the controller."""

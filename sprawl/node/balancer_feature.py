@@ -12,6 +12,7 @@ from sprawl.contract.balancer import (
     MOVES,
     PAUSE,
     PLAN_MOVES,
+    RECENT_LOAD,
     UNDO_MOVES,
 )
 from sprawl.contract.topics import GROW_TOPICS
@@ -23,6 +24,7 @@ from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.meter import SPAN_SECONDS
+from sprawl.intelligence.load.recent import RecentLoad
 from sprawl.intelligence.load_monitor import LoadMonitor
 from sprawl.intelligence.scaling.service import ScalingService
 from sprawl.internal_topics.common_topic import TopicDependencies
@@ -52,6 +54,7 @@ class BalancerFeature(NodeFeature):
         self.scaling = ScalingService(
             node.quorum, controller, events, settings, runtime, dict if monitor is None else monitor.past
         )
+        recent_load = RecentLoad(monitor, metadata.calls, metadata.authorizer)
         self.service = BalancerService(
             topics,
             controller,
@@ -60,6 +63,8 @@ class BalancerFeature(NodeFeature):
             runtime,
             (lambda: None) if monitor is None else monitor.outlook,
             self.scaling.looked,
+            metadata.calls,
+            recent_load.outlook,
         )
         orders = Orders(self.service, self.scaling, metadata.authorizer)
         metadata.calls.serve(GROW_TOPICS, GrowthOrders(controller, metadata.authorizer, metadata.audit).grow)
@@ -69,6 +74,7 @@ class BalancerFeature(NodeFeature):
         metadata.calls.serve(APPROVE, orders.approve)
         metadata.calls.serve(UNDO_MOVES, orders.undo)
         metadata.calls.serve(MOVES, orders.history)
+        metadata.calls.serve(RECENT_LOAD, recent_load.report)
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
 
     def _new_healing(self) -> Healing:

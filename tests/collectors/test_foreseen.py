@@ -17,7 +17,7 @@ IMAGE = MetadataImage("c" * 22, topics_by_id={ORDERS: TopicImage("orders", ORDER
 
 
 def foreseen(now: list[float], later: list[float], topics: list[UUID]) -> ExpectedLoadMetrics:
-    expected = Expected(np.array([now, now, now]), np.array([now, now, later]))
+    expected = Expected(np.array([now, now, later]), np.array([now, now, later]) + 1)
     keys = tuple((topic, number) for number, topic in enumerate(topics))
     outlook = Outlook(0, keys, {Goal.CPU: np.array(now)}, {Goal.CPU: expected}, "model")
     return ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: IMAGE)

@@ -9,8 +9,8 @@ import pytest
 
 from sprawl.intelligence.balancer.cluster import FOLLOWER, NOBODY, ClusterArrays, leader_moves, replica_moves
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
-from sprawl.intelligence.balancer.policy import BalancingPolicy, NodeResource, PolicySettings
-from sprawl.intelligence.balancer.projection import Expected, Margin
+from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
+from sprawl.intelligence.balancer.projection import Expected, Margin, NodeResource
 from sprawl.intelligence.forecast.grid import Array
 
 MINUTES = (5, 15, 30)

@@ -258,6 +258,7 @@ def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> Non
     outlook = looking_ahead(outlook, expected)
     np.testing.assert_allclose(outlook.expected[Goal.NETWORK].median[-1], outlook.load[Goal.NETWORK], rtol=0.01)
     growth = outlook.expected[Goal.CPU].median[-1] / outlook.load[Goal.CPU]
-    assert growth[0] > 20
+    assert growth[0] > 4
+    assert outlook.expected[Goal.CPU].upper[-1, 0] > 20 * outlook.load[Goal.CPU][0], "beyond the known costs"
     assert growth[1] == pytest.approx(1, rel=0.01)
     assert [row.partition for row in hottest(outlook, image(1, 1), 2)] == [0, 1]

@@ -6,6 +6,7 @@ import math
 import struct
 from dataclasses import dataclass
 from itertools import permutations
+from types import SimpleNamespace
 from uuid import UUID
 
 import numpy as np
@@ -227,16 +228,34 @@ def test_load_of_moved_partition_comes_from_current_leader_in_any_report_order()
         np.testing.assert_allclose(found.load[Goal.NETWORK], [1000], rtol=1e-3)
 
 
-def test_cpu_is_shared_out_by_traffic_to_leaders_and_followers() -> None:
-    present = Present()
-    present.take(parse(told(1, MINUTE, {0: busy(1e6), 1: busy(0, 25)}, cpu=30)))
-    present.take(parse(told(2, MINUTE, {2: busy(4e6)}, cpu=60)))
-    found = present.outlook((MINUTE + 1) * 60_000, image(1, 1, 2))
-    assert found is not None
-    first, second, third = found.load[Goal.CPU]
-    assert first == pytest.approx(1 / 6, rel=1e-2), "a third of what the node uses: as much follows another leader"
-    assert second == pytest.approx(first, rel=1e-2), "25 requests are work, too"
-    assert third == pytest.approx(4 / 4.5, rel=1e-2)
+def test_recent_reports_replace_the_last_minute_only_in_their_view() -> None:
+    present, now_ms = Present(), (MINUTE + 1) * 60_000
+    present.take(parse(told(2, MINUTE, {0: busy(1000), 1: busy(70)})))
+    recent = [parse(told(1, MINUTE, {0: busy(9000)})), parse(told(2, MINUTE, {1: busy(50)}))]
+    for view, loads in ((present.with_recent(recent, now_ms), [9000, 50]), (present, [1000, 70])):
+        found = view.outlook(now_ms, image(1, 2))
+        assert found is not None
+        np.testing.assert_allclose(found.load[Goal.NETWORK], loads, rtol=1e-3)
+
+
+@pytest.mark.parametrize(("full", "minutes"), [(0.02, [0, 1]), (0.6, list(range(9)))])
+def test_follower_that_leads_nothing_reports_while_it_has_work(full: float, minutes: list[int]) -> None:
+    reporter = LoadReporter(node_id=1)
+    followed = SimpleNamespace(topic_id=ORDERS, index=0, appends=0, bytes_in=0, reads=0, bytes_out=0, leading=False)
+    reports = [
+        finish(reporter.looking(second, second * 1000, [followed], full * second, {})) for second in range(0, 600, 10)
+    ]
+    assert [parse(report).minute for report in reports if report is not None] == minutes
+
+
+def test_recent_report_has_the_last_twenty_seconds() -> None:
+    reporter = LoadReporter(node_id=1)
+    led = SimpleNamespace(topic_id=ORDERS, index=0, appends=0, bytes_in=0, reads=0, bytes_out=0, leading=True)
+    assert reporter.recent() is None
+    for second in range(0, 80, 10):
+        led.bytes_in += 10 * (9000 if second > 50 else 100)
+        finish(reporter.looking(second, second * 1000, [led], None, {}))
+    assert parse(reporter.recent() or b"").load[0].tolist() == [pytest.approx(9000, rel=1e-3)]
 
 
 def test_cluster_load_omits_deleted_and_unknown_partitions() -> None:

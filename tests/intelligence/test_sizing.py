@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from dataclasses import replace
 
 from sprawl.intelligence.scaling.advice import Advice, Demand, ScalingRules, Sizing, Use
 
@@ -107,3 +108,39 @@ def test_advice_is_void_once_nodes_came_or_went_on_their_own() -> None:
     assert (forming.nodes, forming.stands(2), forming.stands(3)) == (2, True, False)
     growing = after(Sizing(), demand(4.0, nodes=4), 2)
     assert [growing.stands(nodes) for nodes in (3, 4, 5, 6, 7)] == [False, True, True, True, False]
+
+
+def test_full_nodes_are_never_called_enough() -> None:
+    advice = after(Sizing(), demand(2.9, nodes=3), 1)
+    assert advice.nodes == 3
+    assert advice.reason.endswith("5 nodes will be advised if that lasts")
+    capped = after(Sizing(), demand(2.9, nodes=3), 3, rules=ScalingRules(most=3))
+    assert capped.reason.endswith("that needs 5 nodes, but sprawl.autoscale.nodes.max is 3")
+
+
+def test_advice_is_never_below_the_replicas_while_a_node_is_down() -> None:
+    advice = after(Sizing(), replace(demand(0.1, nodes=2), down=1), 1)
+    assert (advice.nodes, advice.reason) == (3, "partitions have 3 replicas, and 1 node is down")
+
+
+def test_wording_of_enough_nodes_says_what_is_unknown_or_uneven() -> None:
+    blind = Demand(3, 3, {"disk": Use(0.1, 0.1)}, known=False)
+    assert after(Sizing(), blind, 1).reason.endswith("the load is not known yet")
+    uneven = replace(demand(1.5, nodes=3), fullest=1.08)
+    assert after(Sizing(), uneven, 1).reason == "3 nodes are enough only with an even load: one is 108% full"
+
+
+def test_only_regular_evaluations_add_nodes() -> None:
+    sizing = Sizing()
+    advised = [sizing.look(20.0 * at, demand(4.0), RULES, is_regular=False) for at in range(5)]
+    assert {advice and advice.nodes for advice in advised} == {4}
+
+
+def test_work_of_replicas_goes_with_a_node_that_is_down() -> None:
+    assert Use(2.2, 2.2).nodes_for(2.2, 0.85, away=1) == 4
+    assert Use(2.2, 2.2, by_replicas=0.8).nodes_for(2.2, 0.85, away=1) == 3
+
+
+def test_fixed_work_is_not_shared_by_more_nodes() -> None:
+    assert Use(1.6, 1.6).nodes_for(1.6, 0.85, away=0) == 2
+    assert Use(1.6, 1.6, fixed=0.1).nodes_for(1.6, 0.85, away=0) == 3

@@ -5,7 +5,6 @@ from __future__ import annotations
 from sprawl.reporting.alerts import Alerts, AlertState, AudibleAlerts
 from tests.alerts.staged import alert_of
 
-
 THIN = alert_of("SprawlPartitionsUnderReplicated")
 FULL = alert_of("SprawlDiskFull")
 

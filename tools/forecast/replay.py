@@ -22,8 +22,8 @@ import numpy as np
 
 from sprawl.intelligence.balancer.cluster import FOLLOWER, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
-from sprawl.intelligence.balancer.policy import BalancingPolicy, NodeResource, PolicySettings
-from sprawl.intelligence.balancer.projection import Expected
+from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
+from sprawl.intelligence.balancer.projection import Expected, NodeResource
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array, Grid, Integers, filled
 
 PARTITIONS_A_NODE: Final = 15

@@ -11,16 +11,21 @@ from dataclasses import dataclass, replace
 from typing import Final
 from zlib import crc32
 
+import numpy as np
+
 from sprawl.intelligence.balancer.cluster import NOBODY
 from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveForecast, MoveJournal
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
+from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey, renumbered
-from sprawl.intelligence.forecast.grid import HORIZON_MINUTES
+from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Mask
 from sprawl.metadata.image import TopicIdPartition
 
 _REMEMBERED_MS: Final = 2 * 3_600_000
 """Age up to which a move influences the next ones."""
+_BARRED_MS: Final = 7 * 86_400_000
+"""Time for which a node keeps the leaders of a topic, after a move of one of them has harmed clients."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,6 +38,12 @@ class Proposal:
     held: HoldReason
     worst: float
     """Expected peak of the fullest node without these moves."""
+    remedy: str = ""
+    """The step that would help, if no move does."""
+
+    @property
+    def why_held(self) -> str:
+        return f"{self.held.value}: {self.remedy}" if self.remedy else self.held.value
 
 
 class Balancer:
@@ -48,15 +59,23 @@ class Balancer:
             self._balancer.renumber(renumbered(self._partitions, survey.partitions))
             self._partitions = survey.partitions
         self._balancer.remember(self._recent(now_ms, survey))
-        plan = self._balancer.plan(now_ms / 1000, survey.cluster, survey.resources, survey.under_way, learn=step)
+        plan = self._balancer.plan(
+            now_ms / 1000,
+            survey.cluster,
+            survey.resources,
+            survey.under_way,
+            learn=step,
+            barred=self._barred(now_ms, survey),
+        )
         if not survey.settled:
             plan = BalancePlan(held=HoldReason.NODES, worst=plan.worst)
         wanted = sorted(plan.moves, key=lambda move: move.what is MoveKind.REPLICA)
         id_ = self._id(survey, wanted)
         moves = tuple(_made(survey, move, f"{id_}-{at}", id_, now_ms) for at, move in enumerate(wanted))
-        return Proposal(id_, now_ms, moves, plan.held, plan.worst)
+        remedy = (remedy_for(survey) or "add a node") if plan.held is HoldReason.NO_HELP else ""
+        return Proposal(id_, now_ms, moves, plan.held, plan.worst, remedy)
 
-    def back(self, now_ms: int) -> list[BalancerMove]:
+    def back(self, now_ms: int, reason: str = "reverted by an operator") -> list[BalancerMove]:
         """Returns the moves that revert the last plan."""
         return [
             replace(
@@ -68,7 +87,7 @@ class Balancer:
                 target=each.source,
                 before=each.after,
                 after=each.before,
-                reason="reverted by an operator",
+                reason=reason,
                 foreseen=MoveForecast(),
                 undoes=each.id,
                 came=None,
@@ -92,6 +111,16 @@ class Balancer:
             at = number.get((each.topic, each.partition))
             if at is not None and now_ms - each.time_ms < _REMEMBERED_MS and {each.source, each.target} <= nodes.keys():
                 yield each.time_ms / 1000, PlannedMove(each.what, at, nodes[each.source], nodes[each.target], each.goal)
+
+    def _barred(self, now_ms: int, survey: ClusterSurvey) -> Mask:
+        """Bars all partitions of the topic on that node, because their moves would do the same harm."""
+        barred = {
+            (move.topic, move.source)
+            for move in self.journal
+            if move.plan in self.journal.harmful and now_ms - move.time_ms < _BARRED_MS
+        }
+        leaders = (survey.nodes[at] for at in survey.cluster.leader.tolist())
+        return np.array([(topic, node) in barred for (topic, _), node in zip(survey.names, leaders, strict=True)], bool)
 
     def _id(self, survey: ClusterSurvey, moves: list[PlannedMove]) -> str:
         """Returns an id that changes after every move, so that no two moves share one."""

@@ -1,7 +1,7 @@
 """The placement of replicas as arrays, the load that it gives each node, and the moves that could change it.
 
 Nodes and partitions are numbered from 0; the caller knows their ids. A partition's leader carries its whole load. Each
-follower carries a part of it (`FOLLOWER`) for fetching and writing.
+follower carries a part of it for fetching and writing, which depends on the resource and the partition's traffic.
 
 Some goals need no forecast: replicas in different racks, disks below their limit, even numbers of leaders and replicas.
 Their functions return the single most useful move, or None.
@@ -19,6 +19,7 @@ from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
 FOLLOWER: Final = 0.25
+"""A follower's part where none is measured: a leader takes a byte, and sends it to two followers and a consumer."""
 NOBODY: Final = -1
 _UNEVEN = 1.2
 """A node may have this multiple of the average, plus two, before numbers alone cause a move."""
@@ -50,11 +51,14 @@ class ClusterArrays:
         held = self.replicas != NOBODY
         return bool((held & ~self.in_sync).any() or not self.alive[self.replicas[held]].all())
 
-    def shares(self) -> Array:
-        """Returns `[partition, node]`: the part of each partition's load that a node carries."""
+    def shares(self, follower: Array | float = FOLLOWER) -> Array:
+        """Returns `[partition, node]`: the part of each partition's load that a node carries.
+
+        `follower` is a follower's part of its leader's load, for each partition or for all.
+        """
         shares = np.zeros((len(self.leader), len(self.capacity)))
         rows, places = np.nonzero(self.replicas != NOBODY)
-        shares[rows, self.replicas[rows, places]] = FOLLOWER
+        shares[rows, self.replicas[rows, places]] = np.broadcast_to(follower, len(self.leader))[rows]
         shares[np.arange(len(self.leader)), self.leader] = 1.0
         return shares
 
@@ -79,21 +83,16 @@ class ClusterArrays:
 
 @dataclass(frozen=True, slots=True)
 class Candidates:
-    """Possible moves: for each the partition, the target node, and the part of the partition's load that moves with it.
-
-    `square` is the change of the square of a node's part.
-    """
+    """Possible moves: for each the partition and the target node."""
 
     what: MoveKind
     partitions: Integers
     targets: Integers
-    share: Array
-    square: Array
+    leads: Mask
+    """True if the target becomes the leader."""
 
     def where(self, allowed: Mask) -> Candidates:
-        return Candidates(
-            self.what, self.partitions[allowed], self.targets[allowed], self.share[allowed], self.square[allowed]
-        )
+        return Candidates(self.what, self.partitions[allowed], self.targets[allowed], self.leads[allowed])
 
     def only(self, number: int) -> Candidates:
         return self.where(np.arange(len(self.partitions)) == number)
@@ -108,8 +107,7 @@ def leader_moves(cluster: ClusterArrays, source: int) -> Candidates:
     places = cluster.replicas[led]
     fit = cluster.in_sync[led] & (places != NOBODY) & (places != source) & cluster.alive[places]
     rows, columns = np.nonzero(fit)
-    eased, parted = np.full(len(rows), 1 - FOLLOWER), np.full(len(rows), 1 - FOLLOWER**2)
-    return Candidates(MoveKind.LEADER, led[rows], places[rows, columns], eased, parted)
+    return Candidates(MoveKind.LEADER, led[rows], places[rows, columns], np.ones(len(rows), np.bool_))
 
 
 def replica_moves(disk_limit: float) -> Finder:
@@ -131,8 +129,7 @@ def replica_moves(disk_limit: float) -> Finder:
                 beside = _replicas_beside(cluster.replicas[held], source, labels)
                 fit &= beside <= beside[:, source, None]
         rows, targets = np.nonzero(fit)
-        share = np.where(cluster.leader[held[rows]] == source, 1.0, FOLLOWER)
-        return Candidates(MoveKind.REPLICA, held[rows], targets, share, share**2)
+        return Candidates(MoveKind.REPLICA, held[rows], targets, cluster.leader[held[rows]] == source)
 
     return find
 

@@ -1,7 +1,7 @@
 """The balancer's moves: reason, forecast, outcome, and whether they were reverted.
 
 Each move is an event of `__sprawl_events`. A new controller reads these events, and continues with the same resting
-times, pending outcomes and moves to undo.
+times, pending outcomes, barred moves and moves to undo.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 MOVED: Final = "balance"
 OUTCOME: Final = "balance-outcome"
+CHECKED: Final = "balance-check"
 _MOST: Final = 1000
+_REPORTED_MINUTES: Final = 2
+"""Time until nodes have reported a whole minute after a move."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +65,7 @@ class BalancerMove:
 
     @property
     def due_ms(self) -> int:
-        return self.time_ms + self.foreseen.minutes * 60_000
+        return self.time_ms + max(self.foreseen.minutes, _REPORTED_MINUTES) * 60_000
 
     def event_fields(self) -> dict[str, Any]:
         """Returns the event fields, without subject and reason, which every event has."""
@@ -125,11 +128,15 @@ class MoveJournal:
     def __init__(self, events: Iterable[Mapping[str, Any]] = ()) -> None:
         """`events` are the balancer's events, in the order of the log."""
         self._made: dict[str, BalancerMove] = {}
+        self.harmful: set[str] = set()
+        """Ids of the plans that have harmed clients."""
         for event in events:
             if event.get("kind") == MOVED and (made := made_of(event)) is not None:
                 self.add(made)
             elif event.get("kind") == OUTCOME:
                 self._note_outcome(event)
+            elif event.get("kind") == CHECKED and event.get("harmed") is True:
+                self.harmful.add(str(event.get("plan")))
 
     def _note_outcome(self, event: Mapping[str, Any]) -> None:
         used = event.get("used")

@@ -49,7 +49,7 @@ class PlannedMove:
             case Goal.LEADERS | Goal.REPLICAS:
                 return f"node {self.source} has more {self.goal.name.lower()} than its share, and no node is overloaded"
         full = f"{self.before:.0%} of its {self.goal.name.lower()}"
-        rest = f"without this {self.what.value} {self.after:.0%}, node {self.target} then {self.target_after:.0%}"
+        rest = f"after this plan {self.after:.0%}, and node {self.target} {self.target_after:.0%}"
         return f"node {self.source} would use up to {full} {when}; {rest}"
 
 
@@ -59,6 +59,7 @@ class HoldReason(Enum):
     NOT = ""
     UNDER_REPLICATED = "something is under-replicated"
     NODES = "a node is being drained, or is getting its share"
+    NO_HELP = "a node is too full or will be, and no move would help its clients now"
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,7 +74,7 @@ def _add_evaluation(state: BalancerState, evaluation: Evaluation) -> None:
     survey, proposal = evaluation.survey, evaluation.proposal
     cpu, network = survey.used(Goal.CPU), survey.used(Goal.NETWORK)
     state.looked_at = evaluation.time_ms
-    state.held = proposal.held.value
+    state.held = proposal.why_held
     state.nodes = [BalancedNode(node, _part(cpu.get(node)), _part(network.get(node))) for node in survey.nodes]
     if survey.resources and evaluation.outlook is not None:
         state.foreseen_by = evaluation.outlook.foreseen_by

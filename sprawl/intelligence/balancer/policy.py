@@ -1,19 +1,19 @@
 """Decides which leaders and replicas to move: few moves, cheap ones first, before a node is overloaded.
 
 The expected load of the partitions is summed up for each node (`Projection`), and widened by a margin (`Margin`) that
-reflects the uncertainty of nodes. If a node may exceed the limit at any horizon, the policy moves the leader with the
-greatest relief to the best in-sync replica. It repeats this until nothing is gained or the budget is spent. Replicas
-are copied only if leader moves are not enough, if the gain is large, and only a few at a time.
+reflects the uncertainty of nodes. If a node exceeds the limit now, or may at any horizon, the policy moves the leader
+with the greatest relief to the best in-sync replica. It repeats this until nothing is gained or the budget is spent.
+Replicas are copied only if leader moves are not enough, if the gain is large, and only a few at a time.
 
 Hysteresis: a move must have a minimum gain. A partition rests after a move, and does not return to the node that it
-left for an hour and a half. Nothing moves while a replica is missing or out of sync, because its copy has priority, and
-because a leader move could need that replica. Goals are pursued in their order (`Goal`), and a move for one must not
-worsen an earlier one.
+left for an hour and a half. A kind of move that has harmed clients is barred. Nothing moves while a replica is missing
+or out of sync, because its copy has priority, and because a leader move could need that replica. Goals are pursued in
+their order (`Goal`), and a move for one must not worsen an earlier one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
@@ -31,7 +31,7 @@ from sprawl.intelligence.balancer.cluster import (
     replica_moves,
 )
 from sprawl.intelligence.balancer.moves import BalancePlan, Goal, HoldReason, MoveKind, PlannedMove
-from sprawl.intelligence.balancer.projection import Expected, Margin, Projection
+from sprawl.intelligence.balancer.projection import Margin, NodeResource, Projection
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 
 _SOURCES: Final = 3
@@ -51,6 +51,7 @@ class PolicySettings:
     disk_limit: float = 0.85
     weights: tuple[float, ...] = (1.0, 1.0, 0.5)
     """Weight of each horizon."""
+    present_weight: float = 1.0
     replica_gain: float = 0.05
     """Least gain in pressure for which a replica is copied."""
     rest_seconds: float = 900.0
@@ -63,22 +64,11 @@ class PolicySettings:
     """True to even out the numbers of leaders and replicas while no node is under pressure."""
 
 
-@dataclass(frozen=True, slots=True)
-class NodeResource:
-    """A resource of nodes that can run out."""
-
-    expected: Expected
-    load: Array
-    """[partition]: present usage by its leader."""
-    capacity: Array
-    """[node]"""
-
-
 class BalancingPolicy:
     def __init__(self, minutes: Sequence[int], step_seconds: int, settings: PolicySettings) -> None:
         """`minutes` are the horizons of the forecasts that `plan` gets."""
         assert len(minutes) == len(settings.weights), "each horizon needs a weight"
-        self._minutes = tuple(minutes)
+        self._minutes = (0, *minutes)
         self._steps = tuple(max(1, round(each * 60 / step_seconds)) for each in minutes)
         self._settings = settings
         self._replica_moves = replica_moves(settings.disk_limit)
@@ -104,25 +94,28 @@ class BalancingPolicy:
         under_way: Collection[int] = (),
         *,
         learn: bool = True,
+        barred: Mask | None = None,
     ) -> BalancePlan:
         """Returns the moves to make now, and remembers them as made.
 
         `cluster` is the present cluster without replicas that are being copied. `under_way` are their partitions, which
-        are left alone. `learn` is True if a step has passed.
+        are left alone. `learn` is True if a step has passed. `barred` are the partitions whose leader must stay.
         """
         for goal, resource in resources.items():
             margin = self._margins.setdefault(goal, Margin(self._steps))
             if learn:
-                margin.learn(resource.load, cluster.shares(), resource.expected)
+                margin.learn(resource.load, cluster.shares(resource.follower), resource.expected)
         draft = _PlanDraft(
             now,
             cluster,
             {goal: self._projection(goal, cluster, resources[goal]) for goal in sorted(resources)},
             np.isin(np.arange(len(cluster.leader)), list(under_way)),
+            np.zeros(len(cluster.leader), np.bool_) if barred is None else barred,
         )
         if cluster.under_replicated:
             return BalancePlan(held=HoldReason.UNDER_REPLICATED, worst=draft.worst)
         worst = draft.worst
+        without = {goal: projection.fullness() for goal, projection in draft.projections.items()}
         copies = self._settings.replica_moves - len(under_way)
         while copies > len(draft.copies) and self._put_right(draft):
             pass
@@ -137,11 +130,26 @@ class BalancingPolicy:
                 pass
         if self._settings.even and not draft.moves and not draft.pressed:
             self._even_out(draft, copies)
-        return BalancePlan(tuple(draft.moves), worst=worst)
+        is_stuck = worst > self._settings.limit and not draft.moves and not under_way
+        return BalancePlan(
+            tuple(self._promised(draft, without)), HoldReason.NO_HELP if is_stuck else HoldReason.NOT, worst
+        )
+
+    def _promised(self, draft: _PlanDraft, without: Mapping[Goal, Array]) -> Iterator[PlannedMove]:
+        """Yields the moves with the expected load of their nodes without the plan, and after all its moves."""
+        for move in draft.moves:
+            if move.goal not in draft.projections:
+                yield move
+                continue
+            horizon = self._minutes.index(move.minutes)
+            before = float(without[move.goal][horizon, move.source])
+            after, there = draft.projections[move.goal].fullness()[horizon, [move.source, move.target]].tolist()
+            yield replace(move, before=before, after=after, target_after=there)
 
     def _projection(self, goal: Goal, cluster: ClusterArrays, resource: NodeResource) -> Projection:
-        weights, margin = np.array(self._settings.weights), self._margins[goal].doubts
-        return Projection(cluster, resource.capacity, resource.expected, margin, weights, self._settings.limit)
+        settings = self._settings
+        weights = np.array([settings.present_weight, *settings.weights])
+        return Projection(cluster, resource, self._margins[goal].doubts, weights, settings.limit)
 
     def _put_right(self, draft: _PlanDraft) -> bool:
         """Makes one move for racks or disks. Returns False if none is needed."""
@@ -174,17 +182,14 @@ class BalancingPolicy:
         if best is None:
             return False
         _, found, source, first = best
-        one, horizon = found.only(first), int(projection.fullness()[:, source].argmax())
+        one, horizon = found.only(first), projection.worst_horizon(source)
         target = int(one.targets[0])
-        before = float(projection.fullness()[horizon, source])
-        move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal, self._minutes[horizon], before)
-        self._make(draft, move, one)
-        after, there = projection.fullness()[horizon, [source, target]]
-        draft.moves[-1] = replace(move, after=float(after), target_after=float(there), copied=_size(draft, one))
+        move = PlannedMove(found.what, int(one.partitions[0]), source, target, goal, self._minutes[horizon])
+        self._make(draft, replace(move, copied=_size(draft, one)), one)
         return True
 
     def _allowed(self, draft: _PlanDraft, found: Candidates) -> Candidates:
-        free = ~draft.busy[found.partitions]
+        free = ~draft.busy[found.partitions] & ~(draft.barred[found.partitions] & found.leads)
         return found.where(free & self._recent_moves.allowed(draft.now, found.partitions, found.targets))
 
     def _gains(self, draft: _PlanDraft, goal: Goal, source: int, found: Candidates) -> Array:
@@ -234,6 +239,8 @@ class _PlanDraft:
     projections: dict[Goal, Projection]
     busy: Mask
     """[partition]: True while it is being copied."""
+    barred: Mask
+    """[partition]: True if its leader must stay."""
     moves: list[PlannedMove] = field(default_factory=list)
 
     @property

@@ -8,22 +8,28 @@ Pressure is the expected square of the load above the limit, over Laplace's dist
 quantile. A node well below the limit with an uncertain forecast is under some pressure. A node just below it with a
 certain forecast is under little. Squares are used because one node far above the limit is worse than two slightly above
 it.
+
+A full leader saves time, because each fetch of its followers and consumers takes several batches. A partition loses
+this saving when it moves to a node that leads little (`NodeResource.gathered`). So moves of small batches seldom gain.
 """
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import numpy as np
 
-from sprawl.intelligence.balancer.cluster import Candidates, ClusterArrays
-from sprawl.intelligence.balancer.moves import Goal
+from sprawl.intelligence.balancer.cluster import FOLLOWER, Candidates, ClusterArrays
+from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.intelligence.forecast.grid import Array, Integers
 from sprawl.intelligence.forecast.trees import UPPER
 from sprawl.metadata.image import TopicIdPartition
+
+if TYPE_CHECKING:
+    from sprawl.intelligence.load.costs import LoadCosts
 
 _TOGETHER: Final = 0.05
 _UNIT: Final = 10.0
@@ -33,6 +39,8 @@ _TAIL: Final = float(np.log(5))
 _LEAST_SPREADS: Final = 0.3
 """Lower bound of the margin, because some uncertainty remains even after good forecasts."""
 _NOTHING: Final = 1e-6
+_GATHERING: Final = (0.6, 0.9)
+"""Load of a node at which its fetches begin to take several batches, and at which they save all that they can."""
 _MARGIN_PACE: Final = 0.05
 _MARGIN_LEAST: Final = -1.0
 _MARGIN_MOST: Final = 4.0
@@ -48,6 +56,29 @@ class Expected:
     @property
     def doubt(self) -> Array:
         return np.maximum(self.upper - self.median, 0.0)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeResource:
+    """A resource of nodes that can run out. A node uses `fixed + load @ shares / capacity` of it."""
+
+    expected: Expected
+    load: Array
+    """[partition]: present usage by its leader."""
+    capacity: Array
+    """[node]"""
+    follower: Array | float = FOLLOWER
+    """[partition]: a follower's usage, as a part of the leader's."""
+    fixed: Array | float = 0.0
+    """[node]: the part of its capacity that a node uses without any partition."""
+    gathered: Array | float = 0.0
+    """[partition]: the part by which the usage grows on all replicas, if the leadership leaves a full node."""
+    shown: Callable[[Array], Array] = np.asarray
+    """Converts the used part of a node to the figure that the node would report."""
+
+    def used(self, cluster: ClusterArrays) -> Array:
+        """Returns `[node]`: the present usage, as a part of the capacity."""
+        return np.asarray(self.fixed + self.load @ cluster.shares(self.follower) / self.capacity)
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,63 +99,92 @@ class Sums:
     def at(self, nodes: Integers) -> Sums:
         return Sums(self.median[:, nodes], self.doubt[:, nodes], self.square[:, nodes])
 
-    def plus(self, other: Sums, sign: int) -> Sums:
+    def changed(self, expected: Expected, before: Array, after: Array) -> Sums:
+        """Returns the sums after the part of one partition in each column has changed from `before` to `after`."""
+        doubt = expected.doubt
         return Sums(
-            self.median + sign * other.median, self.doubt + sign * other.doubt, self.square + sign * other.square
+            self.median + (after - before) * expected.median,
+            self.doubt + (after - before) * doubt,
+            self.square + (after**2 - before**2) * doubt**2,
         )
 
 
 class Projection:
+    """Its first horizon is the present, so that no forecast hides an overload."""
+
     def __init__(
-        self, cluster: ClusterArrays, capacity: Array, expected: Expected, margin: Array, weights: Array, limit: float
+        self, cluster: ClusterArrays, resource: NodeResource, margin: Array, weights: Array, limit: float
     ) -> None:
-        self._capacity = np.where(cluster.alive, capacity, np.inf)
-        self._expected = expected
-        self._margin = margin[:, None]
+        """`margin` has the horizons of the forecast. `weights` begin with that of the present."""
+        load, ahead = resource.load, resource.expected
+        self._capacity = np.where(cluster.alive, resource.capacity, np.inf)
+        self._fixed = np.where(cluster.alive, resource.fixed, 0.0)
+        self._expected = Expected(np.vstack([load, ahead.median]), np.vstack([load, ahead.upper]))
+        self._follower = np.broadcast_to(resource.follower, load.shape)
+        self._gathered = np.broadcast_to(resource.gathered, load.shape)
+        self._margin = np.hstack([0.0, margin])[:, None]
         self._weights = weights[:, None]
         self._limit = limit
-        self._sums = Sums.of(expected, cluster.shares())
+        self._shown = resource.shown
+        self._shares = cluster.shares(resource.follower)
+        self._sums = Sums.of(self._expected, self._shares)
+        likely = (self._fixed + self._sums.median / self._capacity).max(axis=0)
+        self._gathering = np.interp(likely, _GATHERING, (0.0, 1.0))
+        self._led = np.bincount(cluster.leader, self._expected.median.max(axis=0), len(self._capacity))
 
     def fullness(self) -> Array:
         """Returns `[horizon, node]`: the load that is exceeded one time in ten, as a part of the node's capacity."""
-        return np.asarray((self._sums.median + self._margin * self._sums.spread()) / self._capacity)
+        return self._shown(self._used())
+
+    def worst_horizon(self, node: int) -> int:
+        """Returns the present for a node that is above the limit already, or else the horizon of its peak."""
+        used = self._used()[:, node]
+        return 0 if used[0] > self._limit else int(used.round(6).argmax())
+
+    def _used(self) -> Array:
+        return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
     def pressure(self) -> Array:
         """Returns `[node]`."""
-        return self._pressure(self._sums, self._capacity)
+        return self._pressure(self._sums, np.arange(len(self._capacity)))
 
     def gains(self, source: int, moves: Candidates) -> Array:
-        """Returns by how much pressure falls with each of the moves, taken alone."""
-        moved = self._moved(moves)
-        sources = np.full(len(moves.partitions), source)
-        relieved, laden = self._sums.at(sources), self._sums.at(moves.targets)
-        at_source, at_target = self._capacity[sources], self._capacity[moves.targets]
-        now = self._pressure(relieved, at_source) + self._pressure(laden, at_target)
-        after = self._pressure(relieved.plus(moved, -1), at_source) + self._pressure(laden.plus(moved, 1), at_target)
-        return np.asarray(now - after)
+        """Returns by how much pressure falls on source and target with each of the moves, taken alone."""
+        rows, pressure = moves.partitions, self.pressure()
+        expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
+        gains = np.zeros(len(rows))
+        for nodes, after in zip((np.full(len(rows), source), moves.targets), self._parts(source, moves), strict=True):
+            sums = self._sums.at(nodes).changed(expected, self._shares[rows, nodes], after)
+            gains += pressure[nodes] - self._pressure(sums, nodes)
+        return gains
 
     def move(self, source: int, one: Candidates) -> None:
-        moved, target = self._moved(one), int(one.targets[0])
-        for sums, change in (
-            (self._sums.median, moved.median),
-            (self._sums.doubt, moved.doubt),
-            (self._sums.square, moved.square),
-        ):
-            sums[:, source] -= change[:, 0]
-            sums[:, target] += change[:, 0]
+        rows = one.partitions
+        before = self._shares[rows[0]].copy()
+        after = before * self._growth(source, one)
+        (after[source],), (after[one.targets[0]],) = self._parts(source, one)
+        expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
+        self._sums = self._sums.changed(expected, before, after)
+        self._shares[rows[0]] = after
 
-    def _moved(self, moves: Candidates) -> Sums:
-        doubt = self._expected.doubt[:, moves.partitions]
-        median = moves.share * self._expected.median[:, moves.partitions]
-        return Sums(median, moves.share * doubt, moves.square * doubt**2)
+    def _growth(self, source: int, moves: Candidates) -> Array:
+        """A target that leads as much as the source has its fetches already, and the partition shares them."""
+        alone = np.maximum(1 - self._led[moves.targets] / max(self._led[source], _NOTHING), 0.0)
+        return np.asarray(1 + moves.leads * alone * self._gathering[source] * self._gathered[moves.partitions])
 
-    def _pressure(self, sums: Sums, capacity: Array) -> Array:
+    def _parts(self, source: int, moves: Candidates) -> tuple[Array, Array]:
+        """Returns the parts of each moved partition's present load that source and target will carry."""
+        growth, follower = self._growth(source, moves), self._follower[moves.partitions]
+        return growth * follower * (moves.what is MoveKind.LEADER), growth * np.where(moves.leads, 1.0, follower)
+
+    def _pressure(self, sums: Sums, nodes: Integers) -> Array:
         """Returns the mean square of the load above the limit.
 
         With `d` from the median up to the limit and a mean deviation `b`, it is `b² exp(-d/b)`. With a median above the
         limit, it is `d² + 2b² - b² exp(d/b)`.
         """
-        room = self._limit - sums.median / capacity
+        capacity = self._capacity[nodes]
+        room = self._limit - self._fixed[nodes] - sums.median / capacity
         mean = np.maximum(self._margin, _LEAST_SPREADS) * sums.spread() / capacity / _TAIL + _NOTHING
         tail = mean**2 * np.exp(-np.abs(room) / mean)
         beyond = np.where(room > 0, tail, room**2 + 2 * mean**2 - tail)
@@ -186,7 +246,7 @@ class Outlook:
     partitions: tuple[TopicIdPartition, ...]
     """The partitions behind the indices of the arrays."""
     load: Mapping[Goal, Array]
-    """`[partition]`: present usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of a core."""
+    """`[partition]`: present usage by its leader. `NETWORK`: bytes per second, in and out; `CPU`: part of the node."""
     expected: Mapping[Goal, Expected]
     """The same, 5, 15 and 30 minutes ahead (`grid.HORIZON_MINUTES`)."""
     foreseen_by: str
@@ -197,3 +257,14 @@ class Outlook:
     """`[partition]`: largest lag of any group, in records; NaN: no group, or unknown. None: not measured."""
     expected_batches: Expected | None = None
     """Batches in and reads out, per second. None: not measured."""
+    costs: LoadCosts | None = None
+    """The measured relation between traffic and `CPU`. None: not measured."""
+
+    def peak_traffic(self) -> tuple[Array, Array]:
+        """Returns the most bytes and batches of each partition, now or at the median of any horizon."""
+        assert self.traffic is not None, "traffic is measured"
+        assert self.expected_batches is not None, "traffic is measured"
+        return (
+            np.maximum(self.load[Goal.NETWORK], self.expected[Goal.NETWORK].median.max(axis=0)),
+            np.maximum(self.traffic[2] + self.traffic[3], self.expected_batches.median.max(axis=0)),
+        )

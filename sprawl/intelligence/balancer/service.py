@@ -3,6 +3,9 @@
 Uses the metadata image, the outlook, the disks, the settings `sprawl.balancer.*`, and requests of operators
 (`orders.py`). It moves nothing before it has read the moves of earlier controllers. If a move is refused, the rest of
 its plan is dropped, because the cluster has changed.
+
+Between evaluations it asks the nodes for their figures (`node_watch.py`). An overload then starts an evaluation at
+once, and moves that have harmed the clients are taken back.
 """
 
 from __future__ import annotations
@@ -10,18 +13,22 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.balance import BalancerMode
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.loads import LOAD
 from sprawl.controller.brokers import RAMP, setting_of, weight_of
 from sprawl.controller.controller import Controller
 from sprawl.events.event_log import EventLog
 from sprawl.healing.healing_service import disks_of
+from sprawl.intelligence.balancer.node_watch import SAMPLE_SECONDS, NodeWatch, PlanVerdict
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.metadata.addresses import host_label
-from sprawl.metadata.image import CLUSTER_WIDE, BrokerImage, ConfigKind
+from sprawl.metadata.image import CLUSTER_WIDE, LOAD_TOPIC, BrokerImage, ConfigKind, Move
 from sprawl.metadata.settings import ClusterSettings
 from sprawl.runtime import Runtime
 from sprawl.runtime.late_imports import import_in_thread
@@ -68,17 +75,23 @@ class BalancerService:
         events: EventLog,
         runtime: Runtime,
         outlook: Callable[[], Outlook | None],
-        looked: Callable[[ClusterSurvey], None],
+        looked: Callable[[ClusterSurvey, bool], None],
+        calls: NodeCalls,
+        recent_outlook: Callable[[], Awaitable[Outlook | None]],
     ) -> None:
-        """`outlook` returns the present and expected load of the partitions. `looked` is called after each regular
-        evaluation."""
+        """`outlook` returns the present and expected load of the partitions. `recent_outlook` does so with the load of
+        the last seconds. `looked` is called after each of the balancer's own evaluations, with True for a regular one.
+        """
         self._dependencies, self._quorum = dependencies, dependencies.quorum
         self._controller = controller
         self._settings = settings
         self._events = events
         self._runtime = runtime
         self._balancer: Balancer | None = None
-        self._next = 0.0
+        self._calls = calls
+        self._recent_outlook = recent_outlook
+        self._watch = NodeWatch()
+        self._next = self._next_sample = 0.0
         self._proposed = ""
         """Id of the last plan that was announced by an event."""
         self._busy = asyncio.Lock()
@@ -105,27 +118,77 @@ class BalancerService:
             now = self._runtime.clock.monotonic()
             if not self._quorum.leading:
                 self._balancer = self.last = None
+                self._watch = NodeWatch()
                 await self._quorum.until_leading()
                 self._next = self._runtime.clock.monotonic() + interval
-            elif now >= self._next and self.mode is not BalancerMode.OFF and len(self._quorum.image.brokers) > 1:
-                self._next = now + interval
+            elif self.mode is not BalancerMode.OFF and len(self._quorum.image.brokers) > 1:
                 try:
-                    await self._step()
+                    if now >= self._next_sample and LOAD_TOPIC in self._quorum.image.topics:
+                        self._next_sample = now + SAMPLE_SECONDS - _TICK / 2
+                        await self._sample()
+                    if now >= self._next:
+                        self._next = now + interval
+                        await self._step(is_regular=True)
                 except (ApiError, ClientError) as problem:
-                    log.warning("balancer: evaluation failed, retrying in %.0f s: %s", interval, problem)
+                    log.warning("balancer: evaluation failed, retrying within %.0f s: %s", interval, problem)
                 except Exception:
-                    log.exception("balancer: evaluation failed, retrying in %.0f s; this is a bug", interval)
+                    log.exception("balancer: evaluation failed, retrying within %.0f s; this is a bug", interval)
 
-    async def _step(self) -> None:
+    async def _sample(self) -> None:
+        answers = await self._calls.ask(LOAD, NoQuery())
+        loads = [load for load in answers.by_node.values() if load is not None]
         async with self._busy:
-            look = await self._look(step=True)
-            self.looked(look.survey)
+            verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
+            if verdict is not None:
+                await self._judge(verdict)
+        if self._watch.is_urgent or verdict is not None:
+            await self._step(is_regular=False)
+
+    def _is_copying(self) -> bool:
+        """Returns True if a replica of the plan that is being checked is not complete yet."""
+        if self._balancer is None or self._watch.checked_plan is None:
+            return False
+        moves = self._balancer.journal.last()
+        topics = self._quorum.image.topics
+        return any(
+            Move.of(partition).under_way
+            for move in moves
+            if move.topic in topics
+            for partition in topics[move.topic].partitions[move.partition : move.partition + 1]
+        )
+
+    async def _judge(self, verdict: PlanVerdict) -> None:
+        from sprawl.intelligence.balancer.move_journal import CHECKED
+
+        balancer = await self._of_this_term()
+        reverts = verdict.has_harmed and self.mode is BalancerMode.AUTO and not self.paused
+        step = "; `sprawl-admin balancer undo` reverts them" if verdict.has_harmed and not reverts else ""
+        self._events.note(
+            CHECKED,
+            f"plan {verdict.plan}",
+            verdict.text + step,
+            plan=verdict.plan,
+            harmed=verdict.has_harmed,
+            before_ms=round(verdict.before.latency_ms, 1),
+            after_ms=round(verdict.after.latency_ms, 1),
+        )
+        if verdict.has_harmed:
+            balancer.journal.harmful.add(verdict.plan)
+        if reverts:
+            await self._make(balancer.back(self._runtime.clock.wall_ms(), f"taken back: {verdict.text}"))
+
+    async def _step(self, *, is_regular: bool) -> None:
+        async with self._busy:
+            look = await self._look(step=is_regular)
+            self.looked(look.survey, is_regular)
             self._record_outcomes(look)
             proposal = look.proposal
             if not proposal.moves or self.paused:
                 return
             if self.mode is BalancerMode.AUTO:
-                await self._make(proposal.moves)
+                is_measuring = self._watch.checked_plan is not None and not self._is_copying()
+                if not is_measuring:
+                    await self._make(proposal.moves)
             elif proposal.id != self._proposed:
                 self._proposed = proposal.id
                 moves = [each.event_fields() for each in proposal.moves]
@@ -182,7 +245,8 @@ class BalancerService:
     async def _look(self, *, step: bool) -> Evaluation:
         balancer, image = await self._of_this_term(), self._quorum.image
         disks = await disks_of([each.id for each in image.brokers.values() if each.active], self._dependencies)
-        image, outlook, now_ms = self._quorum.image, self.outlook(), self._runtime.clock.wall_ms()
+        outlook = (await self._recent_outlook() if self._watch.needs_recent_load else None) or self.outlook()
+        image, now_ms = self._quorum.image, self._runtime.clock.wall_ms()
 
         def work() -> Evaluation:
             from sprawl.intelligence.balancer.survey import survey
@@ -220,6 +284,10 @@ class BalancerService:
                 break
             balancer.journal.add(made)
             done.made.append(made)
+        if done.made:
+            self._watch.moved(
+                done.made[0].plan, is_for_load=any(move.foreseen.source is not None for move in done.made)
+            )
         if self.last is not None:
             self.last = replace(self.last, proposal=replace(self.last.proposal, moves=()))
         return done

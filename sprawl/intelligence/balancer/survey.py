@@ -17,9 +17,9 @@ from sprawl.controller.slow_disks import stepped_aside
 from sprawl.healing.healing_service import NodeDisk
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.policy import NodeResource
-from sprawl.intelligence.balancer.projection import Expected, Outlook
+from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
+from sprawl.intelligence.load.costs import BYTES_IN, NodeCost, fullness_from
 from sprawl.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 
 _ENOUGH: Final = 0.5
@@ -53,13 +53,15 @@ class ClusterSurvey:
     """True if no node is being drained or given its share."""
     most_replicas: int
     """Highest replication factor of a user's topic."""
+    cost_parts: Array | None = None
+    """[bytes, batches, reads; partition]: the parts of a leader's CPU usage. None: not measured."""
 
     def used(self, goal: Goal) -> dict[int, float]:
         """Returns the used part of its capacity for each live node."""
         resource = self.resources.get(goal)
         if resource is None:
             return {}
-        carried = resource.load @ self.cluster.shares() / resource.capacity
+        carried = resource.shown(resource.used(self.cluster))
         return {id_: float(carried[at]) for at, id_ in enumerate(self.nodes) if self.cluster.alive[at]}
 
 
@@ -101,9 +103,10 @@ def survey(
     settled = all(node.settled for node in facts.values()) and not any(
         drained.intersection(each.replicas) for _, each in found
     )
-    resources = _resources(outlook, partitions, capacities)
+    resources = _resources(outlook, partitions, nodes, capacities)
+    cost_parts = _cost_parts(outlook, partitions)
     most_replicas = max((len(Move.of(each).original) for topic, each in found if not topic.internal), default=1)
-    return ClusterSurvey(nodes, partitions, names, cluster, resources, moving, settled, most_replicas)
+    return ClusterSurvey(nodes, partitions, names, cluster, resources, moving, settled, most_replicas, cost_parts)
 
 
 def _placed(partitions: list[PartitionImage], number: Mapping[int, int]) -> tuple[Integers, Integers, Mask]:
@@ -126,7 +129,10 @@ def _numbered(labels: list[str]) -> Integers:
 
 
 def _resources(
-    outlook: Outlook | None, partitions: tuple[TopicIdPartition, ...], capacities: Mapping[Goal, Array]
+    outlook: Outlook | None,
+    partitions: tuple[TopicIdPartition, ...],
+    nodes: tuple[int, ...],
+    capacities: Mapping[Goal, Array],
 ) -> dict[Goal, NodeResource]:
     if outlook is None or not partitions:
         return {}
@@ -135,16 +141,50 @@ def _resources(
     for goal, capacity in capacities.items():
         if goal not in outlook.load or goal not in outlook.expected:
             continue
-        facts = outlook.load[goal], outlook.expected[goal].median, outlook.expected[goal].upper
-        arrays = [np.where(at >= 0, each[..., at], np.nan) for each in facts]
-        if np.isfinite(arrays[0]).mean() >= _ENOUGH:
-            load, median, upper = map(_filled, arrays)
-            found[goal] = NodeResource(Expected(median, upper), load, capacity)
+        if np.isfinite(np.where(at >= 0, outlook.load[goal][at], np.nan)).mean() < _ENOUGH:
+            continue
+        resource = NodeResource(outlook.expected[goal], outlook.load[goal], capacity)
+        if outlook.costs is not None:
+            resource = _measured(resource, goal, outlook, nodes)
+        found[goal] = replace(
+            resource,
+            expected=Expected(_filled(resource.expected.median, at), _filled(resource.expected.upper, at)),
+            load=_filled(resource.load, at),
+            follower=_filled(np.broadcast_to(resource.follower, len(outlook.partitions)), at),
+            gathered=_filled(np.broadcast_to(resource.gathered, len(outlook.partitions)), at),
+        )
     return found
 
 
-def _filled(known: Array) -> Array:
-    """Fills unknown partitions with the median of the others."""
+def _measured(resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...]) -> NodeResource:
+    """Adds the measured costs. A node that has not reported yet counts as an average one."""
+    costs = outlook.costs
+    assert costs is not None, "the caller has checked it"
+    if goal is Goal.NETWORK:
+        return replace(resource, follower=costs.mix[BYTES_IN])
+    average = NodeCost(*np.median([(cost.fixed, cost.factor) for cost in costs.nodes.values()], axis=0).tolist())
+    node_costs = [costs.nodes.get(node, average) for node in nodes]
+    return NodeResource(
+        Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor),
+        resource.load / costs.factor,
+        capacity=np.array([1 / cost.factor for cost in node_costs]),
+        follower=costs.follower_part(*outlook.peak_traffic()),
+        fixed=np.array([cost.fixed for cost in node_costs]),
+        gathered=costs.gathered(*outlook.peak_traffic()),
+        shown=fullness_from,
+    )
+
+
+def _cost_parts(outlook: Outlook | None, partitions: tuple[TopicIdPartition, ...]) -> Array | None:
+    if outlook is None or outlook.costs is None:
+        return None
+    at = renumbered(outlook.partitions, partitions)
+    return np.where(at >= 0, outlook.costs.parts(*outlook.peak_traffic())[:, at], 0.0)
+
+
+def _filled(values: Array, at: Integers) -> Array:
+    """Returns the values at these indices. Unknown partitions get the median of the others."""
+    known = np.where(at >= 0, values[..., at], np.nan)
     return np.asarray(np.where(np.isfinite(known), known, np.nanmedian(known, axis=-1, keepdims=True)))
 
 

@@ -2,6 +2,6 @@
 collects it.
 
 `meter` converts counts to rates. `report` encodes one minute of a node as a record of `__sprawl_load`. `present`
-combines the latest reports. No I/O, no clock. Only `report.parse` and `present` use numpy, so other nodes do not import
-it.
+combines the latest reports, and `costs` learns how full traffic makes a node. No I/O, no clock. `meter` and
+`report.pack` do without numpy, so that only the controller imports it.
 """

@@ -8,6 +8,8 @@ this node began or ceased to lead. All other led partitions had no traffic. Lags
 
 from __future__ import annotations
 
+import math
+from collections import deque
 from collections.abc import Generator, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple, Protocol
@@ -65,6 +67,11 @@ class Span:
     lags: Mapping[TopicIdPartition, int | None] = field(default_factory=dict)
     """Changed lags; None: no longer known."""
 
+    @property
+    def used(self) -> float:
+        """Mean used part of the node's capacity; NaN if unknown."""
+        return math.nan if self.cpu_seconds is None else self.cpu_seconds / (self.seconds or math.inf)
+
 
 class _Seen(NamedTuple):
     partition: Counting
@@ -76,6 +83,7 @@ class TrafficMeter:
     def __init__(self) -> None:
         self._open: list[Span] = []
         """Spans of the present minute."""
+        self.recent: deque[Span] = deque(maxlen=2)
         self._seen: dict[int, _Seen] = {}
         """The last measurement of each partition, by the identity of its object: hashing topic ids took half the time.
         """
@@ -117,11 +125,16 @@ class TrafficMeter:
         span = Span(max(seconds or 0.0, 0.0), cpu, carried, _changed(self.lags, lags))
         self.lags = lags
         self._open.append(span)
+        self.recent.append(span)
 
     def close_minute(self) -> Span:
         """Returns the span since the last call."""
         minute, self._open = joined(self._open), []
         return minute
+
+    @property
+    def follows(self) -> bool:
+        return not all(seen.leading for seen in self._seen.values())
 
     def led(self) -> Iterable[TopicIdPartition]:
         """Returns the partitions led at the last measurement."""

@@ -98,9 +98,11 @@ class ClusterLoad:
                 log.debug("load report at offset %d skipped: %s", header.base_offset, problem)
         return end
 
-    def outlook(self, now_ms: int, image: MetadataImage) -> Outlook | None:
-        """Returns None while nothing is known."""
-        return None if self._present is None else self._present.outlook(now_ms, image)
+    def outlook(self, now_ms: int, image: MetadataImage, recent: Sequence[LoadReport] = ()) -> Outlook | None:
+        """Returns None while nothing is known. `recent` are reports of the last seconds."""
+        if self._present is None:
+            return None
+        return (self._present.with_recent(recent, now_ms) if recent else self._present).outlook(now_ms, image)
 
     def _note(self, report: LoadReport, now: int) -> None:
         if report.minute <= now + _AHEAD:

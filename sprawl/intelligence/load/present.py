@@ -3,25 +3,27 @@
 The resulting `Outlook` expects the load to stay as it is. A partition missing from its leader's last report has no
 load. Partitions whose leader has not reported for a while, or that were never reported, are left out.
 
-As its CPU usage, a node reports how full it is (`reporting/fullness.py`). That is divided among the partitions that it
-leads, and those that it follows (`FOLLOWER`), by their traffic. One batch or read counts as `_BATCH` bytes.
+As its CPU usage, a node reports how full it is (`reporting/fullness.py`). `costs` converts traffic to that usage.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from copy import copy
 from dataclasses import dataclass, replace
 from math import nan
 from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.balancer.cluster import FOLLOWER
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array
 from sprawl.intelligence.forecast.messages import Expectation
+from sprawl.intelligence.load.costs import LoadCosts
+from sprawl.intelligence.load.node_minutes import NodeMinutes
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport
-from sprawl.metadata.image import MetadataImage, PartitionImage, TopicIdPartition
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.reporting.producer_traffic import BATCH_BYTES, REQUEST_BYTES
 
 LATE_MINUTES: Final = 3
@@ -36,7 +38,7 @@ _FRESH_MINUTES: Final = 65
 @dataclass(frozen=True, slots=True)
 class _LatestReport:
     minute: int
-    cpu: float
+    whole: LoadReport
     loads: dict[TopicIdPartition, Array]
     """[bytes in, bytes out, requests in, requests out]"""
     idle: bool
@@ -51,10 +53,24 @@ class Present:
         """Load in the minute in which another node took over the partition, as reported by the former leader."""
         self._latest: dict[int, _LatestReport] = {}
         self._lags = PartitionLags()
+        self._minutes = NodeMinutes()
 
     def take(self, report: LoadReport) -> None:
         """Takes a report. Reports may arrive in any order, because delayed ones come later."""
         self._lags.take(report)
+        self._minutes.take(report)
+        self._note(report)
+
+    def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> Present:
+        """Returns a view in which these reports of the last seconds replace the latest minute of their nodes."""
+        view = copy(self)
+        view._leads, view._given, view._latest = dict(self._leads), dict(self._given), dict(self._latest)
+        minute = max([now_ms // MINUTE_MS, *(latest.minute + 1 for latest in self._latest.values())])
+        for report in reports:
+            view._note(replace(report, minute=minute))
+        return view
+
+    def _note(self, report: LoadReport) -> None:
         minute, node = report.minute, report.node
         loads: dict[TopicIdPartition, Array] = {}
         for topic, partition, leads, load in zip(
@@ -68,26 +84,28 @@ class Present:
                 self._leads[key] = minute, node
         latest = self._latest.get(node)
         if latest is None or latest.minute < minute:
-            self._latest[node] = _LatestReport(minute, report.cpu, loads, not report.load.any())
+            self._latest[node] = _LatestReport(minute, report, loads, not report.load.any())
 
     def outlook(self, now_ms: int, image: MetadataImage) -> Outlook | None:
         """Returns None while nothing is known."""
         self._forget(image)
         latest = now_ms // MINUTE_MS - 1 - LATE_MINUTES
-        known: list[tuple[TopicIdPartition, PartitionImage, Array]] = []
+        known: list[tuple[TopicIdPartition, int, Array]] = []
         for key, (_, node) in self._leads.items():
             report, given = self._latest[node], self._given.get(key)
             if report.idle or report.minute >= latest:
                 load = report.loads.get(key, _NOTHING)
                 if given is not None and given[0] == report.minute:
                     load = load + given[1]
-                known.append((key, image.topics_by_id[key[0]].partitions[key[1]], load))
+                known.append((key, node, load))
         if not known:
             return None
         loads = np.stack([load for _, _, load in known], axis=1)
         network = loads[0] + loads[1]
         batches = loads[2] + loads[3]
-        cpu = self._cpu([partition for _, partition, _ in known], work_of(network, batches))
+        fresh = {node: report.whole for node, report in self._latest.items() if report.minute >= latest}
+        costs = LoadCosts.of(self._minutes.fit(image, fresh), loads, [leader for _, leader, _ in known])
+        cpu = costs.factor * costs.leading(network, batches)
         uses = {Goal.NETWORK: network, Goal.CPU: cpu}
         return Outlook(
             now_ms,
@@ -98,18 +116,8 @@ class Present:
             loads,
             np.array([self._lags.of(key, now_ms // MINUTE_MS, image) for key, _, _ in known]),
             unchanged(batches),
+            costs,
         )
-
-    def _cpu(self, partitions: list[PartitionImage], work: Array) -> Array:
-        """Returns the CPU usage of each partition; NaN if its leader did not report any."""
-        used = {node: report.cpu for node, report in self._latest.items()}
-        done = dict.fromkeys(used, 0.0)
-        for partition, each in zip(partitions, work.tolist(), strict=True):
-            for node in partition.replicas:
-                if node in done:
-                    done[node] += each if node == partition.leader else FOLLOWER * each
-        price = {node: used[node] / done[node] if done[node] else 0.0 for node in used}
-        return np.asarray(work * np.array([price.get(partition.leader, np.nan) for partition in partitions]))
 
     def _forget(self, image: MetadataImage) -> None:
         """Drops partitions that were deleted or never existed, and nodes that are gone for good."""
@@ -122,6 +130,7 @@ class Present:
             del self._leads[key]
         for node in gone:
             del self._latest[node]
+            self._minutes.forget(node)
 
 
 def unchanged(load: Array) -> Expected:
@@ -173,20 +182,18 @@ class PartitionLags:
 def looking_ahead(now: Outlook, expected: Expectation) -> Outlook:
     """Adds the forecast to the outlook.
 
-    Partitions without a forecast keep their present load. CPU is proportional to the work, as at present: a partition
-    with twice the small batches gets nearly twice the CPU, even if its bytes stay the same.
+    Partitions without a forecast keep their present load. The CPU follows from bytes and batches by the measured costs.
+    Far beyond the traffic that any node has carried, it is a range: the median stays at the reach of the costs, and
+    only the upper value grows on.
     """
-    network = now.load[Goal.NETWORK]
-    cpu = now.load[Goal.CPU]
-    batches = np.zeros(len(network)) if now.traffic is None else now.traffic[2] + now.traffic[3]
-    bytes_ahead = _ahead(now, network, expected)
-    batches_ahead = _ahead(now, batches, expected.batches)
-    work = work_of(network, batches)
-    usual = np.nansum(cpu) / max(float(work[~np.isnan(cpu)].sum()), 1.0)
-    price = np.where(work > 0, cpu / np.maximum(work, 1e-9), np.where(np.isnan(cpu), np.nan, usual))
+    assert now.traffic is not None, "the outlook comes from reports"
+    assert now.costs is not None, "the outlook comes from reports"
+    costs = now.costs
+    bytes_ahead = _ahead(now, now.load[Goal.NETWORK], expected)
+    batches_ahead = _ahead(now, now.traffic[2] + now.traffic[3], expected.batches)
     cpu_ahead = Expected(
-        price * work_of(bytes_ahead.median, batches_ahead.median),
-        price * work_of(bytes_ahead.upper, batches_ahead.upper),
+        costs.factor * np.minimum(costs.leading(bytes_ahead.median, batches_ahead.median), costs.reach),
+        costs.factor * costs.leading(bytes_ahead.upper, batches_ahead.upper),
     )
     return replace(
         now,
@@ -206,7 +213,10 @@ def _ahead(now: Outlook, present: Array, expected: Expectation | None) -> Expect
         return unchanged(present)
     by_partition = {key: column for column, key in enumerate(expected.partitions)}
     columns = np.array([by_partition.get(key, -1) for key in now.partitions])
-    return Expected(
-        np.where(columns >= 0, expected.median[:, columns], present),
-        np.where(columns >= 0, expected.upper[:, columns], present),
-    )
+    median = np.where(columns >= 0, expected.median[:, columns], present)
+    upper = np.where(columns >= 0, expected.upper[:, columns], present)
+    # A forecast is up to five minutes old. Load above its nearest range has come since, and may well stay.
+    is_overtaken = present > upper[0]
+    median[0] = np.where(is_overtaken, present, median[0])
+    upper[0] = np.maximum(upper[0], present)
+    return Expected(median, upper)

@@ -17,7 +17,7 @@ from heapq import nlargest
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
-from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter
+from sprawl.intelligence.load.meter import Carried, Counting, Lags, Span, TrafficMeter, joined
 
 if TYPE_CHECKING:
     from sprawl.intelligence.forecast.grid import Array, Integers, Mask
@@ -38,6 +38,8 @@ _REQUESTS_UNIT: Final = 16.0
 """Units of the half floats. They distinguish 0.004 bytes per second from 0, and 4 GB from 8 GB."""
 _LAG_UNIT: Final = 2.0**24
 """Unit of lags: exact up to 2,048 records, with a maximum of 10^12."""
+_WORKING: Final = 0.1
+"""Fullness from which a follower reports, even if it leads no traffic."""
 HOUR: Final = 60
 """Minutes."""
 
@@ -53,11 +55,10 @@ def pack(node: int, minute: int, span: Span) -> bytes:
     entries = sorted(chosen, key=lambda key: (topics[key[0]], key[1]))
     carried = [chosen[key] for key in entries]
     seconds = span.seconds or math.inf
-    cpu = math.nan if span.cpu_seconds is None else span.cpu_seconds / seconds
     count = len(entries)
     return b"".join(
         (
-            _HEAD.pack(VERSION, node, minute, cpu, len(topics), count, len(lags)),
+            _HEAD.pack(VERSION, node, minute, span.used, len(topics), count, len(lags)),
             *(topic.bytes for topic in topics),
             struct.pack(f"<{count}H", *(topics[topic] for topic, _ in entries)),
             struct.pack(
@@ -83,7 +84,7 @@ class LoadReport:
     node: int
     minute: int
     cpu: float
-    """Used part of a core; NaN: unknown."""
+    """How full the node was; NaN: unknown."""
     topics: tuple[UUID, ...]
     topic: Integers
     """[entry]: an index of `topics`."""
@@ -147,6 +148,13 @@ class LoadReporter:
         """The present minute."""
         self.idle = False
         """True if the node was idle in the last reported minute."""
+        self._works = False
+        """True if the node had work as a follower in the last minute."""
+
+    def recent(self) -> bytes | None:
+        """Returns a report of the last twenty seconds, without lags; None before the second measurement."""
+        span = joined(self.meter.recent)
+        return pack(self._node_id, self._minute, replace(span, lags={})) if span.seconds else None
 
     def looking(
         self,
@@ -164,7 +172,9 @@ class LoadReporter:
         span = self.meter.close_minute()
         idle = not any(any(each[:4]) for each in span.partitions.values())
         listed = before % HOUR == self._node_id % HOUR
-        if idle and self.idle and not span.partitions and not span.lags and not listed:
+        was_working, self._works = self._works, self.meter.follows and span.used >= _WORKING
+        is_news = span.partitions or span.lags or self._works or was_working
+        if idle and self.idle and not is_news and not listed:
             return None
         self.idle = idle
         if listed:

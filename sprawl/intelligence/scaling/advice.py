@@ -2,7 +2,7 @@
 
 It uses the present and expected usage of each resource, the usage since this time yesterday, and the capacity of a
 node. The nodes must carry everything below `FULL`, with one of them down if partitions have several replicas. There are
-never fewer nodes than replicas of a partition. Callers pass the time.
+never fewer nodes than replicas of a partition. The reason says "enough" only if that is known. Callers pass the time.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from typing import Final
 
 import numpy as np
 
+from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import Sums
+from sprawl.intelligence.balancer.projection import NodeResource, Sums
+from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.load.picture import Past
 
@@ -26,6 +28,7 @@ SPARE: Final = 0.7
 """Limit for the remaining nodes before one node is removed."""
 _RISE_LOOKS: Final = 2
 """Number of consecutive evaluations that must ask for more nodes, so that one burst does not add a machine."""
+_CPU: Final = Goal.CPU.name.lower()
 _DAY: Final = 86_400.0
 HOURS: Final = (1, 2, 3, 4, 5, 6)
 
@@ -36,7 +39,19 @@ class Use:
 
     now: float
     soon: float
-    """Expected peak within half an hour, with 90% probability."""
+    """Expected peak within half an hour, with 90% probability; never below `now`."""
+    fixed: float = 0.0
+    """Usage of each node without traffic. It is no part of `now` and `soon`, because a new node has it too."""
+    by_replicas: float = 0.0
+    """Part of the usage that stays with a replica. The other nodes do not take it over from a node that is down."""
+
+    def nodes_for(self, use: float, full: float, away: int) -> int:
+        """Returns the fewest nodes that carry `use` below `full`, while `away` of them are down."""
+        room = full - min(self.fixed, full / 2)
+        nodes = max(1 + away, math.floor(use / room))
+        while use * ((1 - self.by_replicas) / (nodes - away) + self.by_replicas / nodes) > room + 1e-9:
+            nodes += 1
+        return nodes
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +64,12 @@ class Demand:
     """Usage by resource; unknown resources are missing."""
     known: bool = True
     """True if enough is known to remove a node."""
+    fullest: float = 0.0
+    """Present usage of the fullest node."""
+    down: int = 0
+    """Number of nodes that have replicas, and are not active."""
+    remedy: str = ""
+    """A change of clients that would help instead of more nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,23 +103,35 @@ class Sizing:
         self._rising = 0
         self._calm_since: float | None = None
 
-    def look(self, now: float, demand: Demand, rules: ScalingRules, past: Past = MappingProxyType({})) -> Advice | None:
-        """Returns None while nothing is known."""
+    def look(
+        self,
+        now: float,
+        demand: Demand,
+        rules: ScalingRules,
+        past: Past = MappingProxyType({}),
+        *,
+        is_regular: bool = True,
+    ) -> Advice | None:
+        """Returns None while nothing is known. Only regular evaluations count towards more nodes."""
         if not demand.uses:
             return None
 
-        def enough(use: float, full: float = FULL) -> int:
-            away = 1 if demand.replicas > 1 else 0
-            return min(max(math.ceil(use / full - 1e-9) + away, demand.replicas, rules.least), rules.most)
+        away = 1 if demand.replicas > 1 else 0
+        least = min(max(demand.replicas, rules.least), rules.most)
+
+        def enough(use: Use, amount: float, full: float = FULL) -> int:
+            return min(max(use.nodes_for(amount, full, away), least), rules.most)
 
         ahead = {hour: _in_hours(hour, demand, past) for hour in HOURS}
-        hours = {hour: max(map(enough, uses)) for hour, uses in ahead.items() if uses}
+        hours = {hour: max(map(enough, demand.uses.values(), uses)) for hour, uses in ahead.items() if uses}
         before = self._advice
         current = before.nodes if before is not None and before.stands(demand.nodes) else demand.nodes
-        needed, which = max((enough(use.soon), name) for name, use in demand.uses.items())
-        spare = max(enough(use.soon, SPARE) for use in demand.uses.values())
+        current = max(current, min(demand.replicas, rules.most))
+        wanted, which = max((use.nodes_for(use.soon, FULL, away), name) for name, use in demand.uses.items())
+        needed = min(max(wanted, least), rules.most)
+        spare = max(enough(use, use.soon, SPARE) for use in demand.uses.values())
         later = max((hours[hour] for hour in HOURS[:2] if hour in hours), default=0)
-        self._rising = self._rising + 1 if needed > current else 0
+        self._rising = self._rising + is_regular if needed > current else 0
         if max(spare, later) >= current or not demand.known:
             self._calm_since = None
         elif self._calm_since is None:
@@ -109,7 +142,7 @@ class Sizing:
         elif self._calm_since is not None and now - self._calm_since >= rules.calm_seconds:
             current, self._calm_since = current - 1, now
             reason = f"{_counted(current)} enough for a while now, with {1 - SPARE:.0%} to spare"
-        reason = reason or _why(demand, rules, current, needed, which)
+        reason = reason or _why(demand, rules, current, wanted, which)
         self._advice = Advice(current, reason, hours, demand.nodes)
         return self._advice
 
@@ -138,15 +171,31 @@ def _counted(nodes: int) -> str:
     return f"{nodes} nodes are" if nodes != 1 else "1 node is"
 
 
-def _why(demand: Demand, rules: ScalingRules, current: int, needed: int, which: str) -> str:
-    if current <= demand.nodes:
-        return f"{_counted(current)} enough"
-    if needed < current:
+def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: str) -> str:
+    """`wanted` is the number of nodes for the resource `which`, whatever the rules allow."""
+    use = demand.uses[which]
+    if wanted >= current and wanted > demand.nodes and wanted > demand.replicas:
+        away = ", and one may be away" if demand.replicas > 1 else ""
+        reason = (
+            f"the {which} of {use.soon + use.fixed * demand.nodes:.1f} nodes may be in use within half an hour{away}"
+        )
+        if wanted > rules.most:
+            reason += f"; that needs {wanted} nodes, but sprawl.autoscale.nodes.max is {rules.most}"
+        elif wanted > current:
+            reason += f"; {wanted} nodes will be advised if that lasts"
+        return f"{reason}. Before you add nodes, {demand.remedy}" if demand.remedy and which == _CPU else reason
+    if current > demand.nodes:
+        if current <= demand.replicas:
+            down = f", and {_counted(demand.down)} down" if demand.down else ""
+            return f"partitions have {demand.replicas} replicas{down}"
+        if current <= rules.least:
+            return f"there are to be at least {rules.least}"
         return f"{current} nodes were needed not long ago"
-    if needed in (rules.least, demand.replicas):
-        return f"there are to be at least {needed}"
-    away = ", and one may be away" if demand.replicas > 1 else ""
-    return f"the {which} of {demand.uses[which].soon:.1f} nodes may be in use within half an hour{away}"
+    if not demand.known:
+        return f"{_counted(current)} enough for the disks; the load is not known yet"
+    if demand.fullest > FULL:
+        return f"{_counted(current)} enough only with an even load: one is {demand.fullest:.0%} full"
+    return f"{_counted(current)} enough"
 
 
 def demand_of(survey: ClusterSurvey) -> Demand:
@@ -155,14 +204,24 @@ def demand_of(survey: ClusterSurvey) -> Demand:
     alive = cluster.alive
     uses: dict[str, Use] = {}
     if alive.any() and len(cluster.leader):
-        everywhere = cluster.shares().sum(axis=1, keepdims=True)
-        for goal, resource in survey.resources.items():
-            one = float(resource.capacity[alive].mean())
-            sums = Sums.of(resource.expected, everywhere)
-            soon = float((sums.median + sums.spread()).max())
-            uses[goal.name.lower()] = Use(float(resource.load @ everywhere[:, 0]) / one, soon / one)
-    known = Goal.CPU.name.lower() in uses
+        uses = {goal.name.lower(): _use_of(cluster, resource) for goal, resource in survey.resources.items()}
+    known = _CPU in uses
     if alive.any():
         disks = float(cluster.stored().sum() / np.mean(cluster.disk_capacity[alive]))
         uses[Goal.DISK.name.lower()] = Use(disks, disks)
-    return Demand(int(alive.sum()), survey.most_replicas, uses, known)
+    fullest = max((part for goal in survey.resources for part in survey.used(goal).values()), default=0.0)
+    down = int((~alive[np.unique(cluster.replicas[cluster.replicas != NOBODY])]).sum())
+    return Demand(int(alive.sum()), survey.most_replicas, uses, known, fullest, down, remedy_for(survey))
+
+
+def _use_of(cluster: ClusterArrays, resource: NodeResource) -> Use:
+    one = 1 / float((1 / resource.capacity[cluster.alive]).mean())
+    everywhere = cluster.shares(resource.follower).sum(axis=1, keepdims=True)
+    sums = Sums.of(resource.expected, everywhere)
+    now = float(resource.load @ everywhere[:, 0])
+    soon = max(now, float((sums.median + sums.spread()).max()))
+    peak = np.maximum(resource.load, resource.expected.median.max(axis=0))
+    total = float(peak @ everywhere[:, 0])
+    by_replicas = 1 - float((peak * (1 - resource.follower)).sum()) / total if total else 0.0
+    fixed = float(np.broadcast_to(resource.fixed, cluster.alive.shape)[cluster.alive].mean())
+    return Use(now / one, soon / one, fixed, by_replicas)

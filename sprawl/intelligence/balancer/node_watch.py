@@ -1,0 +1,150 @@
+"""Follows the figures of all nodes between two evaluations: notices an overload, and judges the effect of moves.
+
+The cost model can be wrong, so the clients have the last word: a plan has harmed them if their records take longer
+afterwards, although they send no more.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Collection
+from dataclasses import dataclass
+from statistics import median
+from typing import Final
+
+from sprawl.contract.loads import NodeLoad
+from sprawl.reporting.fullness import record_latency
+
+SAMPLE_SECONDS: Final = 10.0
+"""Nodes measure their figures so often."""
+_OVERLOADED: Final = 0.95
+_URGENT_SAMPLES: Final = (2, 4)
+"""Samples of an overload after which the balancer plans. The first is left out, because it may be a burst."""
+_AGAIN_SAMPLES: Final = 6
+_SETTLING_SAMPLES: Final = 2
+"""Samples after a move that do not count, because clients look for the new leaders."""
+_JUDGED_SAMPLES: Final = 3
+_REPORTED_SAMPLES: Final = 13
+_TOLERANCE: Final = 1.1
+_PRESSED: Final = 0.7
+"""While all nodes are emptier, a change of the latency is small, and has other causes than their load."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClientService:
+    """The service that the producers of the whole cluster get."""
+
+    latency_ms: float
+    records_per_second: float
+    bytes_per_second: float
+    fullest: float
+
+    @classmethod
+    def of(cls, loads: Collection[NodeLoad]) -> ClientService | None:
+        """Returns None if no node has measured a latency."""
+        records = size = milliseconds = 0.0
+        for load in loads:
+            if load.records_per_second and load.wait_ms is not None and load.produce_p50_ms is not None:
+                records += load.records_per_second
+                size += load.bytes_per_second or 0.0
+                milliseconds += load.records_per_second * record_latency(load.wait_ms, load.produce_p50_ms)
+        return cls(milliseconds / records, records, size, _fullest(loads)) if records else None
+
+    @classmethod
+    def usual(cls, samples: Collection[ClientService]) -> ClientService:
+        return cls(
+            median(sample.latency_ms for sample in samples),
+            median(sample.records_per_second for sample in samples),
+            median(sample.bytes_per_second for sample in samples),
+            median(sample.fullest for sample in samples),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class PlanVerdict:
+    plan: str
+    before: ClientService
+    after: ClientService
+
+    @property
+    def has_more_traffic(self) -> bool:
+        return (
+            self.after.records_per_second > _TOLERANCE * self.before.records_per_second
+            or self.after.bytes_per_second > _TOLERANCE * self.before.bytes_per_second
+        )
+
+    @property
+    def has_harmed(self) -> bool:
+        is_slower = self.after.latency_ms > _TOLERANCE * self.before.latency_ms
+        return is_slower and self.after.fullest >= _PRESSED and not self.has_more_traffic
+
+    @property
+    def text(self) -> str:
+        change = f"records took about {self.before.latency_ms:.0f} ms before, and {self.after.latency_ms:.0f} ms after"
+        if self.has_harmed:
+            return f"{change} these moves, with no more traffic: the moves have harmed the clients"
+        return f"{change} these moves{', with more traffic' if self.has_more_traffic else ''}"
+
+
+@dataclass(slots=True)
+class _PlanCheck:
+    plan: str
+    before: ClientService
+    samples: int = 0
+    """Samples since the moves were complete."""
+
+
+class NodeWatch:
+    def __init__(self) -> None:
+        self._services: deque[ClientService] = deque(maxlen=_JUDGED_SAMPLES)
+        self._overloaded = 0
+        """Consecutive samples with an overloaded node."""
+        self._outdated = 0
+        """Samples until nodes have reported a whole minute after the last moves."""
+        self._check: _PlanCheck | None = None
+
+    @property
+    def needs_recent_load(self) -> bool:
+        """True if the reports of the last minute may be outdated, by an overload or by moves."""
+        return self._overloaded > 0 or self._outdated > 0
+
+    @property
+    def is_urgent(self) -> bool:
+        """True if the last sample calls for a plan: soon after an overload has begun, and then once a minute."""
+        return self._overloaded in _URGENT_SAMPLES or (self._overloaded > 0 and self._overloaded % _AGAIN_SAMPLES == 0)
+
+    @property
+    def checked_plan(self) -> str | None:
+        """The plan whose effect is being measured."""
+        return None if self._check is None else self._check.plan
+
+    def moved(self, plan: str, *, is_for_load: bool) -> None:
+        """Notes a plan that has just been carried out. A plan against load is checked, if the latency is known."""
+        before = list(self._services)[-max(self._overloaded, 2) :]
+        self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
+        self._outdated = _REPORTED_SAMPLES if before else 0
+
+    def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanVerdict | None:
+        """Takes the figures of the nodes, and returns a verdict when one is due.
+
+        `is_settled` is False while replicas are copied or out of sync, or a node has not answered.
+        """
+        self._overloaded = self._overloaded + 1 if _fullest(loads) >= _OVERLOADED else 0
+        self._outdated = max(0, self._outdated - 1)
+        service = ClientService.of(loads)
+        if service is None:
+            self._services.clear()
+        else:
+            self._services.append(service)
+        check = self._check
+        if check is None:
+            return None
+        check.samples = check.samples + 1 if is_settled else 0
+        if check.samples < _SETTLING_SAMPLES + _JUDGED_SAMPLES:
+            return None
+        self._check = None
+        return PlanVerdict(check.plan, check.before, ClientService.usual(self._services)) if self._services else None
+
+
+def _fullest(loads: Collection[NodeLoad]) -> float:
+    return max((load.full for load in loads if load.full is not None), default=0.0)

@@ -1,0 +1,223 @@
+"""Learns from the reports of nodes how full their traffic makes them.
+
+The work of a node is a fixed part, plus a price for each byte, batch and read of the partitions that it leads, and for
+each byte and batch of those that it follows. The prices are fitted to the history of all nodes. They stay near the
+proportions of `_USUAL_PRICES` where that history tells nothing. Each node then gets its own fixed part and its own
+factor, so that the model gives exactly what the node has last reported.
+
+Work is a part of a node, and equals the reported fullness up to 1. Beyond that a node reports its queue, which grows
+much faster than its work (`work_from`, `fullness_from`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Final
+
+import numpy as np
+
+from sprawl.intelligence.forecast.grid import Array
+
+BYTES_IN: Final = 0
+BYTES_OUT: Final = 1
+BATCHES: Final = 2
+READS: Final = 3
+FOLLOWED_BYTES: Final = 4
+FOLLOWED_BATCHES: Final = 5
+KINDS: Final = 6
+"""The kinds of a node's traffic, per second. The first four are those of a load report."""
+
+_USUAL_PRICES: Final = np.array([1.8e-9, 0.4e-9, 780e-6, 150e-6, 2.2e-9, 540e-6])
+"""Measured on lightly loaded nodes with a whole core (docs/inside/forecast.md)."""
+_USUAL_FIXED: Final = 0.02
+_FIXED_DOUBT: Final = 0.04
+_FACTOR_DOUBT: Final = 5.0
+"""Machines, CPU limits and clients change all prices by up to this multiple."""
+_PRICE_DOUBT: Final = 0.3
+"""Deviation of one price from its usual proportion to the others."""
+_NODE_DOUBT: Final = 0.2
+"""Deviation of one node's prices from those of the cluster."""
+_NOISE: Final = 0.03
+"""Error of one report."""
+_LEAST_PART: Final = 0.05
+"""No fitted value falls below this part of its usual one."""
+_FADING: Final = 0.5 ** (1 / 1440)
+"""Weight that history keeps with each further report of its node: half after a day."""
+_MOST_REPORTS: Final = 60.0
+"""Weight of a node's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
+_TELLING_WORK: Final = 0.2
+"""Below this work, a node's deviation from the model counts rather as fixed than as the price of its traffic."""
+_REACH: Final = 4.0
+"""Multiple of the most traffic so far up to which the prices are trusted."""
+_QUEUE_GROWTH: Final = 5.0
+_MOST_FULL: Final = 2.0
+_GATHERED_BATCH: Final = 1.9
+"""Part by which batches get costlier when they leave a full leader, with the fetches that they cause."""
+_LONE_BATCH_BYTES: Final = 100_000.0
+"""Batches of this size gain nothing from sharing a fetch."""
+_USUAL_MIX: Final = np.array([0.25, 0.75, 0.25, 0.75])
+"""Traffic in and out of a partition with two followers and a consumer."""
+
+
+def work_from(full: float) -> float:
+    return min(full, 1 + (full - 1) / _QUEUE_GROWTH)
+
+
+def fullness_from(work: Array) -> Array:
+    """Returns the fullness that a node with this work reports."""
+    return np.minimum(np.maximum(work, 1 + (work - 1) * _QUEUE_GROWTH), _MOST_FULL)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeCost:
+    fixed: float
+    """Work without any partition."""
+    factor: float
+    """Multiple of the cluster's prices that this node pays."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoadCosts:
+    """Converts the traffic of partitions to work, at the prices of the cluster. Arrays end in `[partition]`.
+
+    Forecasts have only bytes and batches, each in and out together. So each partition keeps its present mix.
+    """
+
+    nodes: Mapping[int, NodeCost]
+    """Nodes that have never reported how full they are have no entry."""
+    prices: Array
+    """[kind]"""
+    mix: Array
+    """[bytes in, bytes out, batches, reads; partition]: parts of the partition's bytes, and of its batches."""
+    factor: Array
+    """`NodeCost.factor` of each partition's leader; NaN if unknown."""
+    reach: float
+    """Work up to which the prices are trusted, because a node has carried a good part of that."""
+
+    @classmethod
+    def of(cls, fit: CostFit, traffic: Array, leaders: list[int]) -> LoadCosts:
+        """`traffic` is `[bytes in, bytes out, batches, reads; partition]`."""
+        totals = np.repeat(traffic[::2] + traffic[1::2], 2, axis=0)
+        mix = np.where(totals > 0, traffic / np.maximum(totals, 1e-12), _USUAL_MIX[:, None])
+        factors = {node: cost.factor for node, cost in fit.nodes.items()}
+        return cls(fit.nodes, fit.prices, mix, np.array([factors.get(node, np.nan) for node in leaders]), fit.reach)
+
+    def leading(self, size: Array, batches: Array) -> Array:
+        """Returns the work of each partition's leader."""
+        price = self.prices[:FOLLOWED_BYTES, None] * self.mix
+        return np.asarray(size * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
+
+    def follower_part(self, size: Array, batches: Array) -> Array:
+        """Returns a follower's work as a part of the leader's. It is below 1, because a leader also stores."""
+        following = size * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
+        following = following + batches * self.mix[BATCHES] * self.prices[FOLLOWED_BATCHES]
+        return np.asarray(np.minimum(following / np.maximum(self.leading(size, batches), 1e-12), 0.9))
+
+    def parts(self, size: Array, batches: Array) -> Array:
+        """Returns `[bytes, batches, reads; partition]`: the parts of the leader's work."""
+        work = self.prices[:FOLLOWED_BYTES, None] * self.mix * np.stack([size, size, batches, batches])
+        parts = np.stack([work[BYTES_IN] + work[BYTES_OUT], work[BATCHES], work[READS]])
+        return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
+
+    def gathered(self, size: Array, batches: Array) -> Array:
+        """Returns `NodeResource.gathered`."""
+        _, by_batches, _ = self.parts(size, batches)
+        smallness = np.maximum(1 - size / np.maximum(batches, 1e-12) / _LONE_BATCH_BYTES, 0.0)
+        return np.asarray(_GATHERED_BATCH * smallness * by_batches)
+
+
+@dataclass(frozen=True, slots=True)
+class NodeMinute:
+    traffic: Array
+    """[kind]"""
+    work: float
+
+
+@dataclass(frozen=True, slots=True)
+class CostFit:
+    nodes: Mapping[int, NodeCost]
+    prices: Array
+    reach: float
+
+
+@dataclass(frozen=True, slots=True)
+class _Moments:
+    """The sums of least squares over a node's reports. A row is 1, the traffic at its usual prices, and the work."""
+
+    sums: Array
+    most: float
+    """Most traffic in a minute, at its usual prices."""
+
+    def plus(self, minute: NodeMinute) -> _Moments:
+        usual = minute.traffic * _USUAL_PRICES
+        row = np.hstack([1.0, usual, minute.work])
+        return _Moments(_FADING * self.sums + np.outer(row, row), max(_FADING**0.1 * self.most, float(usual.sum())))
+
+    def weighted(self) -> Array:
+        return np.asarray(self.sums * min(1.0, _MOST_REPORTS / self.sums[0, 0]) / _NOISE**2)
+
+
+_NO_REPORTS: Final = _Moments(np.zeros((KINDS + 2, KINDS + 2)), 0.0)
+
+
+class CostModel:
+    def __init__(self) -> None:
+        self._history: dict[int, _Moments] = {}
+
+    def learn(self, node: int, minute: NodeMinute) -> None:
+        self._history[node] = self._history.get(node, _NO_REPORTS).plus(minute)
+
+    def forget(self, node: int) -> None:
+        self._history.pop(node, None)
+
+    def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
+        """Returns the costs by the history and by the latest minute of nodes, which they match exactly."""
+        known = self._history | {
+            node: self._history.get(node, _NO_REPORTS).plus(minute) for node, minute in latest.items()
+        }
+        if not known:
+            return CostFit({}, _USUAL_PRICES, 0.0)
+        pooled = np.sum([moments.weighted() for moments in known.values()], axis=0)
+        usual = np.ones(KINDS)
+        _, factor = _fitted(_at_prices(pooled, usual), [_USUAL_FIXED, 1.0], [_FIXED_DOUBT, _FACTOR_DOUBT])
+        fitted = _fitted(pooled, [_USUAL_FIXED, *factor * usual], [_FIXED_DOUBT, *_PRICE_DOUBT * factor * usual])
+        fixed, multiples = fitted[0], fitted[1:]
+        prices = multiples * _USUAL_PRICES
+        nodes: dict[int, NodeCost] = {}
+        for node, moments in known.items():
+            own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_FIXED_DOUBT, _NODE_DOUBT])
+            nodes[node] = NodeCost(*own.tolist())
+            if node in latest:
+                nodes[node] = _matching(nodes[node], float(latest[node].traffic @ prices), latest[node].work)
+        return CostFit(nodes, prices, _REACH * factor * max(moments.most for moments in known.values()))
+
+
+def _at_prices(sums: Array, multiples: Array) -> Array:
+    """Returns the sums for rows of 1, the whole traffic at these multiples of its usual prices, and the work."""
+    joining = np.zeros((KINDS + 2, 3))
+    joining[0, 0], joining[1:-1, 1], joining[-1, 2] = 1.0, multiples, 1.0
+    return np.asarray(joining.T @ sums @ joining)
+
+
+def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
+    """Solves least squares with a normal prior. A value that gets too small is fixed, and the rest solved again."""
+    trust, least = 1 / np.array(doubts) ** 2, _LEAST_PART * np.array(usual)
+    matrix, target = sums[:-1, :-1] + np.diag(trust), sums[:-1, -1] + trust * usual
+    values, free = least.copy(), np.ones(len(usual), np.bool_)
+    while free.any():
+        rest = target[free] - matrix[np.ix_(free, ~free)] @ least[~free]
+        values[free] = np.linalg.solve(matrix[np.ix_(free, free)], rest)
+        if (values >= least).all():
+            break
+        free &= values >= least
+        values[~free] = least[~free]
+    return np.asarray(values)
+
+
+def _matching(cost: NodeCost, priced: float, work: float) -> NodeCost:
+    """Changes a node's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
+    modelled = cost.factor * priced
+    factor = cost.factor * (work - cost.fixed + _TELLING_WORK) / (modelled + _TELLING_WORK)
+    factor = max(min(factor, work / priced if priced else factor), _LEAST_PART)
+    return NodeCost(work - factor * priced, factor)

@@ -1,0 +1,93 @@
+"""Joins the reports of one minute to the traffic and the work of each node, and feeds the cost model with them.
+
+A node reports only the partitions that it leads, so its traffic as a follower comes from the reports of other nodes.
+The present replicas stand in for those of earlier minutes, because replicas seldom move.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from math import isnan
+from typing import Final
+from uuid import UUID
+
+import numpy as np
+
+from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel, NodeMinute, work_from
+from sprawl.intelligence.load.report import LoadReport
+from sprawl.metadata.image import MetadataImage
+
+_OPEN_MINUTES: Final = 2
+"""Minutes for which further reports may still arrive."""
+_MOST_MINUTES: Final = 250
+"""Limit of the minutes that wait. A new controller reads about so many of the last day."""
+_REPORTS_AT_ONCE: Final = 100
+"""Limit of the reports that one call learns from, so that it takes only milliseconds."""
+
+
+class NodeMinutes:
+    def __init__(self) -> None:
+        self._model = CostModel()
+        self._waiting: dict[int, dict[int, LoadReport]] = {}
+        """Reports that the model has not learned from, by minute and node."""
+
+    def take(self, report: LoadReport) -> None:
+        self._waiting.setdefault(report.minute, {})[report.node] = report
+        if len(self._waiting) > _MOST_MINUTES:
+            del self._waiting[min(self._waiting)]
+
+    def fit(self, image: MetadataImage, latest: Mapping[int, LoadReport]) -> CostFit:
+        """Returns the costs of the nodes, which match their `latest` reports."""
+        placement = _ReplicaTable(image)
+        learned = 0
+        for minute in sorted(self._waiting, reverse=True)[_OPEN_MINUTES:]:
+            reports = self._waiting.pop(minute)
+            for node, node_minute in placement.joined(reports).items():
+                self._model.learn(node, node_minute)
+            learned += len(reports)
+            if learned >= _REPORTS_AT_ONCE:
+                break
+        return self._model.fit(placement.joined(latest))
+
+    def forget(self, node: int) -> None:
+        self._model.forget(node)
+
+
+class _ReplicaTable:
+    def __init__(self, image: MetadataImage) -> None:
+        self._columns = {node: column for column, node in enumerate(image.brokers)}
+        self._rows: dict[UUID, tuple[int, int]] = {}
+        """First row and number of partitions of each topic."""
+        rows: list[int] = []
+        columns: list[int] = []
+        count = 0
+        for topic in image.topics_by_id.values():
+            self._rows[topic.id] = count, len(topic.partitions)
+            for row, partition in enumerate(topic.partitions, count):
+                for node in partition.isr:
+                    if node in self._columns:
+                        rows.append(row)
+                        columns.append(self._columns[node])
+            count += len(topic.partitions)
+        self._holds = np.zeros((count, len(self._columns)))
+        """[partition, node]: 1 for a replica in sync."""
+        self._holds[rows, columns] = 1.0
+
+    def joined(self, reports: Mapping[int, LoadReport]) -> dict[int, NodeMinute]:
+        """Leaves out nodes that do not know how full they were."""
+        followed = np.zeros((2, len(self._columns)))
+        for node, report in reports.items():
+            if len(report.partition):
+                first, count = np.array([self._rows.get(topic, (0, 0)) for topic in report.topics])[report.topic].T
+                exists = report.partition < count
+                copied = report.load[[BYTES_IN, BATCHES]][:, exists] @ self._holds[(first + report.partition)[exists]]
+                if node in self._columns:
+                    copied[:, self._columns[node]] = 0.0
+                followed += copied
+        return {
+            node: NodeMinute(
+                np.hstack([report.load.sum(axis=1), followed[:, self._columns[node]]]), work_from(report.cpu)
+            )
+            for node, report in reports.items()
+            if node in self._columns and not isnan(report.cpu)
+        }

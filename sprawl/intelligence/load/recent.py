@@ -1,0 +1,42 @@
+"""Gets the load of the last seconds from all nodes, because an overload cannot wait for the report of its minute."""
+
+from __future__ import annotations
+
+import logging
+from typing import TYPE_CHECKING
+
+from sprawl.calls.node_calls import NodeCalls
+from sprawl.contract.balancer import RECENT_LOAD
+from sprawl.contract.calls import NoQuery
+from sprawl.intelligence.load.report import parse
+from sprawl.intelligence.load_monitor import LoadMonitor
+from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+
+if TYPE_CHECKING:
+    from sprawl.intelligence.balancer.projection import Outlook
+
+log = logging.getLogger(__name__)
+
+
+class RecentLoad:
+    def __init__(self, load_monitor: LoadMonitor | None, calls: NodeCalls, authorizer: Authorizer) -> None:
+        self._load_monitor = load_monitor
+        self._calls = calls
+        self._authorizer = authorizer
+
+    async def report(self, requester: Requester, _: NoQuery) -> bytes | None:
+        """Raises `ApiError`."""
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        return None if self._load_monitor is None else self._load_monitor.recent_report()
+
+    async def outlook(self) -> Outlook | None:
+        """Counts nodes that do not answer, such as older ones, with their last minute. Raises `ApiError`."""
+        if self._load_monitor is None:
+            return None
+        reports = []
+        for node, report in (await self._calls.ask(RECENT_LOAD, NoQuery())).by_node.items():
+            try:
+                reports += [] if report is None else [parse(report)]
+            except ValueError as problem:
+                log.warning("recent load of node %d skipped: %s", node, problem)
+        return self._load_monitor.outlook_with(reports)

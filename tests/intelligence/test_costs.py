@@ -1,0 +1,159 @@
+"""The balancer, the alerts and the advice start from what nodes report. The figures are those of real nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from sprawl.collectors.forecast import ExpectedLoadMetrics
+from sprawl.intelligence.balancer.balancer import Balancer, Proposal
+from sprawl.intelligence.balancer.move_journal import CHECKED, MoveJournal
+from sprawl.intelligence.balancer.moves import Goal, HoldReason
+from sprawl.intelligence.balancer.projection import Outlook
+from sprawl.intelligence.forecast.messages import Expectation
+from sprawl.intelligence.load.costs import CostModel, NodeMinute
+from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.node_forecast import node_forecasts
+from sprawl.intelligence.load.present import Present, looking_ahead
+from sprawl.intelligence.load.report import pack, parse
+from sprawl.intelligence.scaling.advice import demand_of
+from sprawl.metadata.image import MetadataImage
+from sprawl.reporting.metrics import Registry
+from tests.controller.placed import TOPIC, at, placed
+from tests.intelligence.test_balancer import events
+from tests.intelligence.test_survey import of
+
+MINUTE = 29_000_000
+NODES = (1, 2, 3)
+
+
+def three_nodes(partitions: int) -> MetadataImage:
+    """Node 3 leads all partitions."""
+    image = placed(*[at([3, 1, 2], 3, [3, 1, 2])] * partitions)
+    return replace(image, brokers={node: image.brokers[node] for node in NODES})
+
+
+HOT = three_nodes(6)
+
+
+def traffic(batches: float, size: int, readers: int = 1) -> Carried:
+    """Returns a minute of one partition with two followers."""
+    count = round(60 * batches)
+    return Carried(count * size, count * size * (readers + 2), count, count * (readers + 2))
+
+
+def reported(*minutes: tuple[Sequence[float], Carried], image: MetadataImage = HOT) -> Outlook:
+    """Each minute has the fullness of the three nodes, and the traffic of each partition."""
+    present = Present()
+    for minute, (fullness, carried) in enumerate(minutes, MINUTE):
+        for node, full in zip(NODES, fullness, strict=True):
+            led = {(TOPIC, each.index): carried for each in image.topics["t"].partitions if each.leader == node}
+            present.take(parse(pack(node, minute, Span(60, 60 * full, led))))
+        outlook = present.outlook((minute + 1) * 60_000, image)
+    assert outlook is not None
+    return outlook
+
+
+def forecast(now: Outlook, growth: float) -> Outlook:
+    assert now.traffic is not None
+
+    def expected(rates: np.ndarray) -> Expectation:
+        return Expectation(0, now.partitions, np.stack([rates * growth] * 3), np.stack([rates * growth] * 3), "model")
+
+    batches = expected(now.traffic[2] + now.traffic[3])
+    return looking_ahead(now, replace(expected(now.load[Goal.NETWORK]), batches=batches))
+
+
+def planned(
+    outlook: Outlook, image: MetadataImage = HOT, journal: MoveJournal | None = None, at_ms: int = 0
+) -> Proposal:
+    return Balancer(300, journal or MoveJournal()).look(at_ms, of(image, outlook))
+
+
+SMALL_BATCHES = ([0.71, 0.63, 1.08], traffic(33, 90))
+LARGE_BATCHES = ([0.73, 0.71, 2.0], traffic(8, 400_000))
+MANY_READERS = ([0.33, 0.29, 1.09], traffic(5, 270, readers=36))
+
+
+@pytest.mark.parametrize("minute", [SMALL_BATCHES, LARGE_BATCHES, MANY_READERS, ([0.5, 0.0, 0.03], traffic(0.1, 90))])
+def test_balancer_takes_each_node_as_full_as_it_reports(minute: tuple[list[float], Carried]) -> None:
+    assert list(of(HOT, reported(minute)).used(Goal.CPU).values()) == pytest.approx(minute[0], abs=0.001)
+
+
+def test_prices_are_learned_from_history() -> None:
+    rng, model = np.random.default_rng(1), CostModel()
+    prices = np.array([3e-9, 0.5e-9, 600e-6, 300e-6, 1.5e-9, 700e-6])
+    most = np.array([50e6, 200e6, 200, 600, 100e6, 200])
+    for _ in range(300):
+        carried = rng.random(6) * most
+        model.learn(1, NodeMinute(carried, 0.08 + float(carried @ prices) + rng.normal(0, 0.01)))
+    fit = model.fit({})
+    unseen = most * [1, 0, 0, 1, 0, 0]
+    assert fit.nodes[1].fixed + fit.nodes[1].factor * unseen @ fit.prices == pytest.approx(0.41, abs=0.04)
+    assert fit.prices[3] == pytest.approx(300e-6, rel=0.2), "twice the usual price"
+
+
+def test_slower_node_gets_its_own_factor() -> None:
+    costs = reported(([0.8, 0.4, 0.7], traffic(8, 400_000))).costs
+    assert costs is not None
+    assert costs.nodes[1].factor > 1.6 * costs.nodes[2].factor
+
+
+def test_small_batches_stay_on_their_full_leader_and_the_producers_are_named() -> None:
+    proposal = planned(reported(SMALL_BATCHES))
+    assert (proposal.moves, proposal.held) == ((), HoldReason.NO_HELP)
+    assert proposal.why_held.endswith("let the producers of t send larger batches: raise their linger.ms")
+
+
+@pytest.mark.parametrize(("minute", "came"), [(LARGE_BATCHES, 0.71), (MANY_READERS, 0.44)])
+def test_leaders_move_for_bytes_and_readers_with_a_true_promise(
+    minute: tuple[list[float], Carried], came: float
+) -> None:
+    moves = planned(reported(minute)).moves
+    assert moves
+    assert all(move.foreseen.target == pytest.approx(came, abs=0.2) for move in moves)
+
+
+def test_partition_that_is_too_large_for_any_node_needs_more_partitions() -> None:
+    image = three_nodes(1)
+    proposal = planned(reported(([0.8, 0.8, 1.3], traffic(48, 400_000)), image=image), image)
+    assert (proposal.moves, proposal.remedy) == ((), "give t more partitions")
+
+
+def test_plan_that_has_harmed_clients_is_not_tried_with_other_partitions_by_the_next_controller() -> None:
+    outlook, journal = reported(LARGE_BATCHES), MoveJournal()
+    proposal = planned(outlook)
+    for move in proposal.moves:
+        journal.add(move)
+    told = [*events(journal), {"kind": CHECKED, "plan": proposal.id, "harmed": True}]
+    day_ms = 86_400_000
+    assert planned(outlook, journal=journal, at_ms=day_ms).moves
+    assert planned(outlook, journal=MoveJournal(told), at_ms=day_ms).held is HoldReason.NO_HELP
+    assert planned(outlook, journal=MoveJournal(told), at_ms=8 * day_ms).moves
+
+
+def test_calm_forecast_hides_no_present_overload() -> None:
+    outlook = forecast(reported(LARGE_BATCHES), 0.2)
+    assert node_forecasts(outlook, HOT)[3].upper[0] == pytest.approx(2.0)
+    assert planned(outlook).moves[0].foreseen.minutes == 0
+    assert demand_of(of(HOT, outlook)).uses["cpu"].soon > 2.4
+
+
+def test_fixed_work_is_not_multiplied_with_the_traffic() -> None:
+    image = three_nodes(1)
+    calm, job = ([0.02] * 3, traffic(2, 1000)), ([0.08, 0.08, 0.12], traffic(100, 1000))
+    ahead = node_forecasts(forecast(reported(*[job] * 15, *[calm] * 30, image=image), 50), image)[3]
+    assert ahead.is_measured
+    assert ahead.median[0] == pytest.approx(0.12, abs=0.03)
+
+
+def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
+    image = three_nodes(1)
+    outlook = forecast(reported(([0.03, 0.03, 0.04], traffic(10, 1000)), image=image), 200)
+    ahead = node_forecasts(outlook, image)[3]
+    assert not ahead.is_measured
+    assert ahead.median[0] < 0.2 < 1 < ahead.upper[0]
+    assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2

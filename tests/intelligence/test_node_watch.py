@@ -1,0 +1,77 @@
+"""An overload calls for a plan soon, and the clients' latency decides whether a plan has helped."""
+
+from __future__ import annotations
+
+import pytest
+
+from sprawl.contract.loads import NodeLoad
+from sprawl.intelligence.balancer.node_watch import NodeWatch, PlanVerdict
+
+
+def node(full: float, latency_ms: float = 10.0, records: float = 200.0) -> NodeLoad:
+    return NodeLoad(
+        full=full, wait_ms=0.0, produce_p50_ms=latency_ms, records_per_second=records, bytes_per_second=90 * records
+    )
+
+
+def after_a_plan(*, is_for_load: bool = True) -> NodeWatch:
+    watch = NodeWatch()
+    for load in (node(0.3, 5), node(1.1, 46), node(1.1, 46)):
+        watch.sample([load, NodeLoad(full=0.6)])
+    watch.moved("first", is_for_load=is_for_load)
+    return watch
+
+
+def verdict_on(*loads: NodeLoad) -> PlanVerdict:
+    watch = after_a_plan()
+    *waiting, verdict = [watch.sample(loads) for _ in range(5)]
+    assert waiting == [None] * 4
+    assert verdict is not None
+    assert watch.checked_plan is None
+    return verdict
+
+
+def test_overload_is_urgent_after_two_samples_and_then_once_a_minute() -> None:
+    watch, urgent = NodeWatch(), []
+    for sample, full in enumerate([0.3, 1.3, 0.3, *[1.3] * 13]):
+        watch.sample([node(0.2), node(full)])
+        urgent += [sample] if watch.is_urgent else []
+    assert urgent == [4, 6, 8, 14]
+
+
+@pytest.mark.parametrize(
+    ("loads", "has_harmed"),
+    [
+        ([node(1.0, 70, 100), node(1.0, 70, 100)], True),
+        ([node(1.0, 48)], False),
+        ([node(0.8, 20, 190), node(0.8, 300, 10)], False),
+        ([node(1.0, 70, 300)], False),
+        ([node(0.4, 70)], False),
+    ],
+    ids=["slower", "the same", "faster for most", "more traffic", "no node is pressed"],
+)
+def test_plan_has_harmed_if_the_same_traffic_takes_longer(loads: list[NodeLoad], has_harmed: bool) -> None:
+    verdict = verdict_on(*loads)
+    assert (verdict.plan, verdict.before.latency_ms, verdict.has_harmed) == ("first", 46, has_harmed)
+
+
+def test_check_waits_until_the_cluster_has_settled() -> None:
+    watch = after_a_plan()
+    assert not any(watch.sample([node(1.0, 70)], is_settled=False) for _ in range(20))
+    assert [watch.sample([node(1.0, 70)]) is not None for _ in range(5)] == [False] * 4 + [True]
+
+
+def test_other_plans_and_plans_without_a_known_latency_are_not_checked() -> None:
+    assert after_a_plan(is_for_load=False).checked_plan is None
+    watch = NodeWatch()
+    watch.sample([NodeLoad(full=1.2)])
+    watch.moved("first", is_for_load=True)
+    assert watch.checked_plan is None
+
+
+def test_reports_are_outdated_for_two_minutes_after_moves() -> None:
+    watch, outdated = after_a_plan(), []
+    for _ in range(14):
+        watch.sample([node(0.5)])
+        outdated.append(watch.needs_recent_load)
+    assert outdated == [True] * 12 + [False] * 2
