@@ -1,6 +1,7 @@
 """Nodes keep reading and writing the JSON of released calls, because clusters are upgraded node by node.
 
-`released_calls.jsonl` has queries and answers that nodes of 0.3.0 have exchanged. Its lines never change.
+`released_calls.jsonl` has queries and answers that nodes of 0.3.0 have exchanged, and an example of each further call.
+Its lines never change.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ async def test_released_queries_and_answers_pass_through_their_types(tmp_path: P
         present = {"call": call.name, "query": query, "answer": call.parse_answer(released["answer"])}
         lost += losses(released, json.loads(call_json(present)), call.name)
     assert lost == []
-    assert len({released["call"] for released in RELEASED}) >= 38
+    assert len({released["call"] for released in RELEASED}) >= 51
 
 
 async def test_the_first_releases_exchange_lags_with_three_values(tmp_path: Path) -> None:
