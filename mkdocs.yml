@@ -12,7 +12,9 @@ theme:
     - {media: "(prefers-color-scheme: light)", scheme: default, primary: black, toggle: {icon: material/weather-night, name: Dark}}
     - {media: "(prefers-color-scheme: dark)", scheme: slate, primary: black, toggle: {icon: material/weather-sunny, name: Light}}
 extra_css: [site/commands.css]
-plugins: [search]
+extra_javascript: [site/search.js]
+plugins:
+  - search: {separator: '[\s\-,:;!?=\[\]()"/]+|\.(?=\s|$)|&[lg]t;'} # a setting's name stays one word
 hooks: [tools/docs/site.py]
 nav:
   - Home: [index.md]
@@ -55,6 +57,7 @@ nav:
       - storage.md
       - tiers.md
   - Look up:
+      - glossary.md
       - alerts.md
       - configuration.md
       - commands.md

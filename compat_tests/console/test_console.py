@@ -438,7 +438,7 @@ def test_the_help_on_lag_is_a_link_away_and_shows_each_column(page: Browser) -> 
         page.resize(1440, 900)
         page.open(f"{url}/console/#/help/a-consumer-is-behind")
         page.click(".manual p a", "My consumer is behind")
-        page.shows("Skip a record", "next step")
+        page.shows("Skip a poison pill", "next step")
         assert page.run("return location.hash") == "#/help/my-consumer-is-behind"
         boxes = "[...document.querySelectorAll('.manual .scroll, .manual td')]"
         cut = f"{boxes}.filter((box) => box.scrollWidth > box.clientWidth)"

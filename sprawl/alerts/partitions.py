@@ -89,7 +89,8 @@ def under_min_isr(watch: WatchedNode) -> Conditions:
     check=DoctorCheck.UNDER_REPLICATED,
 )
 def under_replicated(watch: WatchedNode) -> Conditions:
-    """Replicas have been down or behind for more than five minutes. Clients are not affected.
+    """Partitions are under-replicated (URP): replicas have been down or out of the ISR for more than five minutes.
+    Clients are not affected.
 
     - If `broker list` shows a missing node, [it died](operations.md#a-node-died).
     - If all nodes are active, find the node that all these partitions have in common. Its disk or network is slow,

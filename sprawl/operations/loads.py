@@ -1,4 +1,4 @@
-"""Lists how full each node is, and which producers cost it most. The rows are those of `GET /v1/load`."""
+"""Lists the load of each node, and which producers cost it most. The rows are those of `GET /v1/load`."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def load_sentence(load: NodeLoad) -> str:
     """Describes a node whose load is known."""
     parts = ["busy time not measured yet" if load.busy is None else f"{load.busy:.0%} busy"]
     if load.full is not None:
-        parts.insert(0, f"{load.full:.0%} full")
+        parts.insert(0, f"load {load.full:.0%}")
     if highest := load.highest_records_per_second:
         parts.append(f"takes about {highest:,.0f} records a second within {load.within_ms:,} ms")
     if load.wait_ms is not None:

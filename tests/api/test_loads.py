@@ -49,7 +49,7 @@ async def test_an_overloaded_node_names_its_costliest_client(tmp_path, monkeypat
         [alert] = await api.get("/v1/alerts?of=cluster")
         assert all(name in alert["step"] for name in ("linger.ms", "'shop'"))
         [finding] = [finding for finding in await api.get("/v1/doctor") if finding["level"] == "warning"]
-        assert (finding["check"], finding["message"][:19]) == ("load", "200% full; 97% busy")
+        assert (finding["check"], finding["message"][:19]) == ("load", "load 200%; 97% busy")
         assert alert["text"].endswith(finding["remedy"])
 
         metrics = world.values()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import subprocess
@@ -20,6 +21,16 @@ from sprawl.contract.diagnosis import (
 from sprawl.operations import doctor
 from sprawl.operations.doctor.kinds import ProblemKind, unchecked
 from tools.docs import DOCS, stale
+
+USUAL_TERMS = {
+    "mTLS": "security.html",
+    "CDC": "how-to/cdc.html",
+    "StatefulSet": "packaging.html",
+    "Decommission": "operations.html",
+    "Disaster recovery": "operations.html",
+    "poison pill": "how-to/consumer-behind.html",
+    "ZooKeeper": "differences.html",
+}
 
 
 def test_generated_pages_are_current() -> None:
@@ -42,6 +53,10 @@ def test_the_site_builds_without_a_dead_link(tmp_path: Path) -> None:
     assert '<script src="site/mermaid.tiny.js">' in diagrams, "the theme would load it from the internet"
     assert (tmp_path / "site" / "mermaid.tiny.js").exists()
     assert "<dt><code>sprawl-admin cluster doctor</code></dt>" in (tmp_path / "admin.html").read_text()
+    sections = json.loads((tmp_path / "search" / "search_index.json").read_text())["docs"]
+    for term, page in USUAL_TERMS.items():
+        texts = (f"{part['title']} {part['text']}" for part in sections if part["location"].startswith(page))
+        assert any(term in text for text in texts), f"a search for {term} does not find {page}"
 
 
 def test_the_manual_says_what_to_do_about_each_alert() -> None:

@@ -1,6 +1,7 @@
 """A hook of mkdocs: what the site shows in another way than the repository.
 
 - Decisions, and pages that mkdocs.yml does not name, come into the navigation by themselves.
+- The search ranks the pages for users before those on internals and decisions.
 - A block of commands with remarks becomes a list that fits any width.
 - Pages with diagrams load Mermaid from the site itself. The theme would load it from the internet.
 """
@@ -17,6 +18,7 @@ from mkdocs.utils import get_relative_url
 
 DECISIONS = "decisions"
 MERMAID: Final = "site/mermaid.tiny.js"
+_SEARCH_BOOSTS: Final = {"inside": 0.3, DECISIONS: 0.1}
 _BLOCK: Final = re.compile(r"(?<=\n\n)(?: {4}\S.*\n)+")
 _REMARK: Final = re.compile(r"^ {4}(\S.*?)(?:\s+# (.*))?$")
 
@@ -32,7 +34,9 @@ def on_config(config: Any) -> None:
     sections["Inside"] += [page for page in rest if page not in decisions]
 
 
-def on_page_markdown(markdown: str, **_: Any) -> str:
+def on_page_markdown(markdown: str, page: Any, **_: Any) -> str:
+    if boost := _SEARCH_BOOSTS.get(page.file.src_uri.partition("/")[0]):
+        page.meta["search"] = {"boost": boost}
     return _BLOCK.sub(lambda block: _listed(block[0]), markdown)
 
 

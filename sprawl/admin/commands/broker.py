@@ -62,7 +62,7 @@ def broker_load(
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
-    """Show how full each broker is, its batches a second and its latencies, over the last ten seconds.
+    """Show each broker's load (the column `full`), batches a second and latencies, over the last ten seconds.
 
     Example: `sprawl-admin broker load --clients`
     """

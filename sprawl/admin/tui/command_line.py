@@ -163,7 +163,7 @@ NAMES: Final[Mapping[str, Name]] = {
         ("c", "config"), "settings of a topic; `broker 1`: of a broker", ConfigsView.of, "topic", needed=True
     ),
     "alerts": Name(("a", "alert"), "alerts of all nodes, and their history", lambda _: AlertsView(), asks=ALERTS),
-    "load": Name((), "how full each node is, and its costliest clients", lambda _: LoadView(), asks=LOAD),
+    "load": Name((), "the load of each node, and its costliest clients", lambda _: LoadView(), asks=LOAD),
     "events": Name(("e",), "actions of the cluster itself", lambda _: EventsView()),
     "ring": Name(("r",), "share of each node", lambda _: RingView()),
     "tiers": Name((), "cloud tier", lambda _: TiersView()),

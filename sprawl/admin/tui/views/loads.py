@@ -1,4 +1,4 @@
-"""Shows how full each node is, and the producers that cost most."""
+"""Shows the load of each node, and the producers that cost most."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class LoadView(View):
     every = 5.0
     columns = header(
         "NODE>",
-        "FULL %>",
+        "LOAD %>",
         "(BUSY %>)",
         "BATCHES/S>",
         "(RECORDS/S>)",

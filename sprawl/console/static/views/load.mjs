@@ -1,4 +1,4 @@
-// Shows how full each broker is, and the producers that cost most.
+// Shows the load of each broker, and the producers that cost most.
 
 import { html } from "../html.mjs";
 import { useLive } from "../live.mjs";
@@ -42,7 +42,7 @@ const latency = (title, name, kind = "number") => ({
 
 const NODES = [
   { title: "Broker", by: (row) => row.node, of: brokerLink },
-  { title: "Full", by: (row) => row.full, of: (row) => html`<${Full} load=${row} />` },
+  { title: "Load", by: (row) => row.full, of: (row) => html`<${Full} load=${row} />` },
   figure("Busy", "busy", percent, "number wide"),
   figure("Batches/s", "batches_per_second", whole),
   figure("Produced", "bytes_per_second", rate, "number wide"),
