@@ -22,12 +22,10 @@ SIZE = (96, 26)
 WATCHED = 60.0
 """Seconds that the pulse is left to collect some history."""
 SCREENS = {
-    "topics": "topics",
     "group": "group {group}",
     "rebalances": "rebalances {group}",
     "segments": "segments {topic}",
     "messages": "messages {topic}",
-    "ring": "ring",
     "doctor": "doctor",
 }
 
@@ -37,6 +35,7 @@ def main() -> None:
     arguments.add_argument("--bootstrap-server", "-b", required=True)
     arguments.add_argument("--topic", default="orders")
     arguments.add_argument("--group", default="billing")
+    arguments.add_argument("--idle-group", default="audit", help="a group without members, for the plan of a seek")
     arguments.add_argument("into", type=Path)
     given = arguments.parse_args()
     given.into.mkdir(parents=True, exist_ok=True)
@@ -57,7 +56,7 @@ async def take(given: argparse.Namespace) -> None:
                 await pilot.pause(0.2)
             await pilot.pause(5)  # rates need two looks
             save(app, given.into / f"{name}.svg")
-        await pilot.press("colon", *f"group {given.group}", "enter")
+        await pilot.press("colon", *f"group {given.idle_group}", "enter")
         while not app.screens_open()[-1].listing.shown:
             await pilot.pause(0.2)
         await pilot.press("S", *"earliest", "enter")

@@ -82,7 +82,7 @@ class KnownCauses:
         records = "1 record" if total.count == 1 else f"{total.count:,} records"
         cause = f"has given up {records} of {self._topic} in {duration_text(total.first_seconds_ago)} "
         cause += f"at share.delivery.count.limit, {'without' if dropped else 'with'} dead letters"
-        step = "mend the consumers, and "
+        step = "fix the consumers, and "
         step += "set errors.deadletterqueue.topic.name to keep such records" if dropped else "redrive the dead letters"
         command = shlex.join(["sprawl-admin", "config", "describe", "group", self._group])
         is_loss = dropped is not None and dropped.count >= MANY_DROPPED

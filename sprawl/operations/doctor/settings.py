@@ -140,8 +140,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
     if risky:
         cause = "min.insync.replicas=1: acknowledged records may have only one copy"
         command = f"sprawl-admin config alter topic {risky[0]} --set min.insync.replicas=2"
-        step = 'for each, or with `broker ""` in place of the topic for all without a value of their own'
-        yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else "for each", command)
+        step = 'change the default with `config alter broker ""`, or run this for each of these topics'
+        yield ONE_COPY.about(topics_of(risky), cause, step if len(risky) > 1 else None, command)
 
 
 def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[Finding]:
@@ -156,7 +156,7 @@ def _more_replicas(facts: Facts, topics: Iterable[str], cause: str) -> Iterator[
             yield ONE_REPLICA.about(topics_of(names), cause, step)
         else:
             command = f"sprawl-admin topic alter {names[0]} --replicas {replicas}"
-            yield ONE_REPLICA.about(topics_of(names), cause, "for each", command)
+            yield ONE_REPLICA.about(topics_of(names), cause, "run this for each of these topics", command)
 
 
 def _bypassed_acls(facts: Facts) -> Iterator[Finding]:

@@ -128,14 +128,14 @@ class GroupOffsetsView(View):
     columns = header(
         "TOPIC",
         "#>",
-        "READ TO>",
-        "ENDS>",
+        "OFFSET>",
+        "END>",
         "LAG>",
         "SECONDS>",
         "(COMMITTED)",
         "(DELIVERIES)",
         "(OLDEST LOCK)",
-        "READ BY",
+        "CONSUMER",
     )
 
     def __init__(self, group: str, *, share: bool | None = None) -> None:
@@ -254,7 +254,7 @@ class GroupOffsetsView(View):
             [plan.action, *plan.effects, *moves],
             f"{cure.command(self._group).removeprefix('sprawl-admin ')} --yes",
             lambda access: access.post(path, cure, answer=CurePlan),
-            "done: READ TO shows whether the group moves" if plan.partitions else f"done: {plan.action}",
+            "done: the column OFFSET shows whether the group moves" if plan.partitions else f"done: {plan.action}",
         )
 
     async def _seek_all(self, access: ClusterAccess, row: Row, answer: str) -> Plan:
@@ -346,7 +346,7 @@ class RebalancesView(View):
     name = "rebalances"
     follows = True
     empty = "no rebalance since its coordinator started"
-    columns = header("#>", "BEGAN", "TOOK>", "OUTCOME", "MEMBERS>", "WHO CAME AND WENT", "(REASON)")
+    columns = header("#>", "BEGAN", "TOOK>", "OUTCOME", "MEMBERS>", "JOINED, LEFT", "(REASON)")
 
     def __init__(self, group: str) -> None:
         self._group = group
@@ -356,7 +356,7 @@ class RebalancesView(View):
     async def look(self, access: ClusterAccess) -> ViewContent:
         found = await rebalances_of(access, self._group)
         still = stood_still(found, access.session.now_ms())
-        title = f"stood still in the last {MINUTES} minutes: {lasted(sum(still))}"
+        title = f"time in rebalances in the last {MINUTES} minutes: {lasted(sum(still))}"
         return ViewContent(tuple(map(_row, found)), plot=Plot(title, tuple(still)))
 
     def open(self, row: Row) -> View:

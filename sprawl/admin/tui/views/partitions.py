@@ -23,7 +23,7 @@ TONES = {"ok": Tone.PLAIN, "under-replicated": Tone.WARNING, "offline": Tone.BAD
 
 class PartitionsView(View):
     name = "partitions"
-    columns = header("TOPIC", "#>", "LEADER>", "REPLICAS", "IN SYNC", "(BEGINS>)", "ENDS>", "IN/S>", "STATE")
+    columns = header("TOPIC", "#>", "LEADER>", "REPLICAS", "IN SYNC", "(START>)", "END>", "IN/S>", "STATE")
 
     def __init__(self, topic: str | None = None, broker: int | None = None) -> None:
         self._topic = topic
@@ -178,7 +178,7 @@ class SegmentsView(View):
     name = "segments"
     every = 5.0
     follows = True
-    columns = header("FROM>", "TO>", "BYTES>", "(YOUNGEST RECORD)", "AGE>", "WHERE")
+    columns = header("FROM>", "TO>", "BYTES>", "(NEWEST RECORD)", "AGE>", "WHERE")
 
     def __init__(self, topic: str, partition: int) -> None:
         self._topic = topic
@@ -224,7 +224,7 @@ class TiersView(View):
     command = "tier list"
     every = 5.0
     empty = f"no topic has {ENABLED}=true"
-    columns = header("TOPIC", "#>", "BEGINS>", "IN CLOUD UP TO>", "ON DISK FROM>", "ENDS>", "ONLY IN CLOUD>")
+    columns = header("TOPIC", "#>", "START>", "IN CLOUD UP TO>", "ON DISK FROM>", "END>", "ONLY IN CLOUD>")
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rows = []
