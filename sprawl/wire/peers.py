@@ -57,7 +57,6 @@ class PeerRefusedError(NotConnectedError):
 @dataclass(frozen=True, slots=True)
 class _PeerConnection:
     client: KafkaClient
-    address: Address
     peer: PeerIdentity
 
 
@@ -194,7 +193,7 @@ class PeerConnections:
             if self._encryption is not None and not client.answered:
                 self._encryption.note_misunderstood(*address, with_tls=tls is not None)
             raise
-        return _PeerConnection(client, address, found[0])
+        return _PeerConnection(client, found[0])
 
     async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> PeerIdentity:
         """Raises `ClientError`, `PeerRefused`."""
@@ -304,7 +303,7 @@ class _Lane:
 
     def _open(self, address: Address) -> _PeerConnection | None:
         connection = self._connection
-        is_open = connection is not None and connection.client.connected and connection.address == address
+        is_open = connection is not None and connection.client.connected and self._address == address
         return connection if is_open else None
 
     def _check_may_try(self) -> None:

@@ -24,7 +24,7 @@ import typer
 
 from sprawl.metadata.settings import JOURNALS
 from sprawl.objects.store import ObjectStore
-from sprawl.raft import metadata_log
+from sprawl.raft import last_contact, metadata_log
 from sprawl.runtime import Runtime
 from sprawl.tables import lake_table, table_metadata
 from sprawl.tiers import condensing
@@ -126,6 +126,7 @@ def _small_limits() -> Iterator[None]:
         patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=0),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
         patch.object(metadata_log, "_ACKNOWLEDGED_MOST_BYTES", 1000),
+        patch.object(last_contact, "_MOST_BYTES", 200),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
     ):
         yield
