@@ -238,6 +238,33 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
     tell(story)
 
 
+def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted() -> None:
+    async def story(disaster: Disaster) -> None:
+        table = {"sprawl.table.mode": "key_value", "sprawl.table.target.lag.ms": "3000"}
+        await disaster.begin(settings=table)
+        await disaster.stop_producers()
+        await disaster.survivor.stop()
+        disaster.names.remove(disaster.survivor.name)
+        await create(disaster.links, partitions=1, replicas=2, min_isr=1, topic=f"{TOPIC}-late", settings=table)
+        folder, bucket = f"topics/{TOPIC}-late/", disaster.cluster.tier.bucket
+        await until(lambda: any(name.startswith(folder) for name in bucket.names()))
+        await asyncio.sleep(3)
+        disaster.lose_all_but(disaster.survivor)
+        await asyncio.sleep(3)
+        await disaster.command(accept_loss=True)
+        await disaster.restart(disaster.survivor)
+        tables = disaster.survivor.node.services.tables
+        await until(lambda: tables.former)
+        assert list(tables.former) == [f"{TOPIC}-late"]
+        assert tables.former[f"{TOPIC}-late"].endswith(f"/tables/topics/{TOPIC}-late")
+        for name in [name for name in bucket.names() if name.startswith(folder)]:
+            del bucket.objects[name]
+        await asyncio.sleep(301)
+        assert tables.former == {}
+
+    tell(story, tiered=True)
+
+
 def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(replicas=1, settings={**TOPIC_SETTINGS, "min.insync.replicas": "1"})

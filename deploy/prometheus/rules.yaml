@@ -339,3 +339,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "see sprawl-admin alert list"
+      - alert: SprawlFormerTableKept
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlFormerTableKept"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"

@@ -146,3 +146,13 @@ def former_objects_kept(watch: WatchedNode) -> Conditions:
         cause = f"{count} objects of the former cluster are kept in {' and '.join(kept)}, from {some_names(contents)}"
         command = f"sprawl-admin tier release --from {shlex.quote(next(iter(kept)))}"
         yield ActiveCondition(THIS_NODE, count, cause, "save what you need, then release them", command)
+
+
+@AlertKind("SprawlFormerTableKept", Level.WARNING)
+def former_table_kept(watch: WatchedNode) -> Conditions:
+    """A table is from before a recovery or a restore, and belongs to no topic of the cluster. It may have records that
+    the cluster has lost, so nothing deletes it. Save what you need. Then delete its folder, and the folder of the same
+    name in `invalid`. The alert ends within five minutes. Silence it if you want to keep the table."""
+    for name, location in watch.services.tables.former.items():
+        cause = f"a table of the former cluster is kept in {location}"
+        yield ActiveCondition(Subject.topic(name), 1, cause, "save what you need, then delete that folder")

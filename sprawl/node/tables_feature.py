@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -11,21 +13,26 @@ from sprawl.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.contract.nodes import COMMIT_TABLE
 from sprawl.contract.topics import OneTopic
 from sprawl.metadata.own_settings import topics_that_set
+from sprawl.metadata.recoveries import recoveries_of
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
+from sprawl.objects.errors import StoreError
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
 from sprawl.security.access import Requester
-from sprawl.tables.node_requests import NodeRequests
+from sprawl.tables.node_requests import NodeRequests, topics_with_tables
 from sprawl.tables.unwritten_records import UnwrittenRecords
 
 if TYPE_CHECKING:
     from sprawl.tables.node_tables import NodeTables
 
+log = logging.getLogger(__name__)
+
 _SECONDS: Final = 10.0
+_LISTING_SECONDS: Final = 300.0
 
 
 class TablesFeature(NodeFeature):
@@ -40,6 +47,8 @@ class TablesFeature(NodeFeature):
     ) -> None:
         self.service: NodeTables | None = None
         """Writes the tables of topics; None if this node writes none."""
+        self.former: dict[str, str] = {}
+        """On the controller: locations of the tables that a recovery or a restore has left behind, by name."""
         self._begun = asyncio.Event()
         self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
         self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
@@ -49,7 +58,38 @@ class TablesFeature(NodeFeature):
         node.quorum.subscribe(lambda before, after: self._changed.set())
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {"tables": self._run()}
+        return {"tables": self._run(), "former tables": self._watch_former()}
+
+    async def _watch_former(self) -> None:
+        """Lists the tables again while there are former ones, so that the alert ends after their deletion."""
+        node = self._node
+        may_have_some = bool(recoveries_of(node.image()) and node.config.table_url) and can_write_tables()
+        while may_have_some:
+            await sleep(_LISTING_SECONDS if self.former else _SECONDS)
+            self.former = self.former if node.quorum.leading else {}
+            if node.quorum.leading:
+                try:
+                    self.former = await self._list_former()
+                    may_have_some = bool(self.former)
+                except StoreError as problem:
+                    log.warning("tables of the former cluster not listed, retrying: %s", problem)
+        await asyncio.Event().wait()  # the end of a task would end the node
+
+    async def _list_former(self) -> dict[str, str]:
+        """Raises `StoreError`."""
+        node = self._node
+        await import_in_thread(node.runtime.in_thread, "sprawl.tables.former_tables")
+        from sprawl.tables.former_tables import former_tables  # few clusters had a recovery
+        from sprawl.tables.table_store import open_table_store
+
+        image = node.image()
+        url = node.config.table_url
+        topic_ids = {str(topic.id) for topic, _ in topics_with_tables(image)}
+        store = await (node.open_store or open_table_store)(url, node.runtime)
+        try:
+            return await former_tables(store, url, node.runtime, topic_ids, recoveries_of(image)[-1].time_ms)
+        finally:
+            await store.close()
 
     async def _run(self) -> None:
         node = self._node

@@ -70,6 +70,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("BrokerLost", {"cluster.lost()": (3,)}, {"broker 3": 3}),
         ("FormerObjectsKept", kept(KeptObjects("topics/7/0/", "orders-0", 2, 900)), {"node": 2}),
         ("FormerObjectsKept", kept(), {}),
+        ("FormerTableKept", {"services.tables.former": {"orders": "s3://lake/topics/orders"}}, {"orders": 1}),
         ("QuorumAtRisk", quorum(1, 0), {}),
         ("QuorumAtRisk", quorum(3, 1), {}),
         ("QuorumAtRisk", quorum(3, None), {}),

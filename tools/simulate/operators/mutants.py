@@ -23,6 +23,12 @@ OPERATOR_MUTANTS: Final = (
         "if True or",
     ),
     Mutant(
+        "table-follows-a-loss",
+        "sprawl.tables.table_writer:TableWriter._delete_lost",
+        "not self._settings.deletes_lost and",
+        "False and",
+    ),
+    Mutant(
         "survivor-thinks-it-is-current",
         "sprawl.server.recovery.plan:plan_recovery",
         "max(own.heard_ms for _, own in known)",

@@ -26,7 +26,7 @@ from tools.simulate.cluster import DIRECTORY, SimulatedMember
 from tools.simulate.objects import InMemory
 from tools.simulate.operators.applications import GROUP, INVOICES, LEDGER, Booking, ValuePlace, WrittenValue
 from tools.simulate.operators.judge import PlanPromise
-from tools.simulate.operators.world import OperatorStory, OperatorWorld, Step
+from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld, Step
 from tools.simulate.tier import SETTINGS
 from tools.simulated_runtime import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
@@ -58,6 +58,7 @@ def repair_story(rng: random.Random) -> OperatorStory:
         tiered=tiered,
         diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
         second_region=tiered and rng.random() < 0.3,
+        tables=(NOTES, "late") if tiered and rng.random() < 0.3 else (),
     )
 
 
@@ -187,6 +188,7 @@ async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMem
     await asyncio.sleep(world.rng.uniform(1, 3))
     world.simulation.links.heal()
     world.judge.note_buckets()
+    await world.tables.note_rows()
 
 
 async def _resume(world: OperatorWorld, members: Sequence[SimulatedMember], promise: PlanPromise) -> None:

@@ -20,11 +20,13 @@ from tools.simulate.faults import FaultKind, Nemesis, SimulatedFault
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications, ValuePlace
 from tools.simulate.operators.judge import OperatorJudge, PlanPromise
+from tools.simulate.operators.table_judge import TableJudge
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
 from tools.simulated_runtime import Simulation
 
 Step = Callable[["OperatorWorld"], Awaitable[None]]
 SECOND_REGION: Final = "s3://second/prefix"
+_LAKE: Final = "s3://lake/prefix"
 NOTES: Final = "notes"
 """A topic without a tier."""
 _SETTINGS: Final = {
@@ -38,6 +40,7 @@ _SETTINGS: Final = {
     "sprawl.tier.backup.age.ms": "6000",
     "sprawl.tier.orphan.grace.ms": "6000",
 }
+_TABLE_SETTINGS: Final = {"sprawl.table.mode": "key_value", "sprawl.table.target.lag.ms": "4000"}
 _SWEEPS_SECONDS: Final = 34.0
 """Time from a node's start until all its sweeps have run: twice the grace time, and the wait for the tier's topic."""
 _FAULTS: Final = tuple(
@@ -54,25 +57,30 @@ class OperatorStory:
     steps: Sequence[Step]
     nodes: int = 3
     replicas: int = 3
-    """Of the applications' topics; -1 for the cluster's default."""
+    """Replicas of the applications' topics; -1 for the cluster's default."""
     min_isr: int = 2
     tiered: bool = False
     diskless: Sequence[str] = ()
     """Names of topics."""
     second_region: bool = False
+    tables: Sequence[str] = ()
+    """Names of topics."""
     fault_pause: float = 12.0
     """Average seconds between two faults."""
     settings: Mapping[str, str] = field(default_factory=dict)
 
 
-class _TwoRegions(SimulatedTier):
+class _Buckets(SimulatedTier):
     def __init__(self) -> None:
         super().__init__()
         self.second = Bucket("the second region")
+        self.lake = Bucket("the tables")
 
     async def open(self, url: str, runtime: Runtime) -> ObjectStore:
         if url == SECOND_REGION:
             return ObjectStore(InMemory(self.second, runtime), runtime)
+        if url == _LAKE:
+            return ObjectStore(InMemory(self.lake, runtime), runtime)
         return await super().open(url, runtime)
 
 
@@ -83,12 +91,12 @@ class OperatorWorld:
         self.rng = rng
         self.done = Counter[str]()
         """Things that the operator did, for the report."""
-        self.tier = _TwoRegions()
+        self.tier = _Buckets()
         second = {"sprawl.tier.replica.url": SECOND_REGION} if story.second_region else {}
         self.cluster = SimulatedCluster(
             simulation,
             story.nodes,
-            {**_SETTINGS, **second, **story.settings},
+            {**_SETTINGS, **second, "sprawl.table.url": _LAKE * bool(story.tables), **story.settings},
             tier=self.tier if story.tiered else None,
             settings_of=lambda node_id: {"sprawl.host": f"machine-{node_id}"},
         )
@@ -96,6 +104,7 @@ class OperatorWorld:
         """The nodes of the present cluster. Clients know these only."""
         self.applications = Applications(self.cluster, self.names)
         self.judge = OperatorJudge(self.applications, (self.tier.bucket, self.tier.second), lambda: simulation.now)
+        self.tables = TableJudge(self.tier.lake, simulation.driver.runtime)
         self.nemesis = Nemesis(simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list)
         self.calm = asyncio.Lock()
         """No fault goes on while a step holds this lock."""
@@ -129,6 +138,7 @@ class OperatorWorld:
                     await asyncio.sleep(_SWEEPS_SECONDS)
                     await self.judge.check(self.places, PlanPromise())
                     self.judge.check_buckets()
+                    await self.tables.check()
                 await cancel_all(self._running.values())
         self.cluster.stop()
 
@@ -163,6 +173,8 @@ class OperatorWorld:
             settings = {**settings, "segment.ms": "1000"}
         if topic in story.diskless:
             settings, replicas = DISKLESS_TOPIC_SETTINGS, 1
+        if topic in story.tables:
+            settings = {**settings, **_TABLE_SETTINGS}
         links = self.applications.links()
         await create(
             links, partitions=partitions, replicas=replicas, min_isr=story.min_isr, topic=topic, settings=settings

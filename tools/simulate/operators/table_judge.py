@@ -1,0 +1,38 @@
+"""Checks that each row which a table had before a repair is still in that table after all sweeps."""
+
+from __future__ import annotations
+
+from sprawl.objects.store import ObjectStore
+from sprawl.runtime import Runtime
+from sprawl.tables.former_tables import table_names
+from sprawl.tables.topic_table import Lake
+from tools.history.ledger import HistoryError
+from tools.simulate.objects import Bucket, InMemory
+from tools.simulate.tables import rows_of
+
+
+class TableJudge:
+    def __init__(self, bucket: Bucket, runtime: Runtime) -> None:
+        self._bucket = bucket
+        self._runtime = runtime
+        self._before: set[tuple[str, bytes]] = set()
+
+    async def note_rows(self) -> None:
+        self._before |= await self._rows()
+
+    async def check(self) -> None:
+        """Raises `HistoryError`."""
+        if destroyed := self._before - await self._rows():
+            raise HistoryError(f"tables had {len(destroyed)} rows that are destroyed: {min(destroyed)!r}")
+
+    async def _rows(self) -> set[tuple[str, bytes]]:
+        """Returns the name of the table and the value of each row."""
+        if not self._bucket.objects:
+            return set()
+        store = ObjectStore(InMemory(self._bucket, self._runtime), self._runtime)
+        lake = Lake(store, "memory", self._runtime)
+        return {
+            (name, row["kafka"]["value"])
+            async for name in table_names(store)
+            for row in await rows_of(lake.table(f"topics/{name}"), store)
+        }
