@@ -3,6 +3,7 @@
 A build is a copy of both packages in `build/compiled`, with an extension module beside each compiled source. Programs
 use it through `PYTHONPATH`. Its name is a hash of all files in the copy, so an edit leads to another build, and the
 checkout itself never holds a compiled file. Nothing is printed if there is no C compiler, or with `SPRAWL_COMPILE=0`.
+With `SPRAWL_COMPILE=trained`, GCC compiles twice, and optimizes by a profile of `tools.bench.lockstep`.
 See docs/decisions/0029-compiled-data-path.md.
 """
 
@@ -18,6 +19,7 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.metadata import PackageNotFoundError, version
@@ -74,6 +76,7 @@ MODULES: Final = """
     sprawl.wire.connection
     sprawl.wire.dispatch
     sprawl.wire.memory
+    sprawl.wire.pacing
     sprawl.wire.pipeline
     sprawl.wire.produce_turns
     sprawl_protocol.batches
@@ -89,6 +92,7 @@ MODULES: Final = """
 `python -m tools.bench.lockstep --compiled --by module` shows what is left to the interpreter."""
 
 SWITCH: Final = "SPRAWL_COMPILE"
+TRAINED: Final = "trained"
 _TOP: Final = Path(__file__).resolve().parents[1]
 _PACKAGES: Final = {"sprawl": "sprawl", "sprawl_protocol": "protocol/sprawl_protocol"}
 _MYPY_OPTIONS: Final = (
@@ -97,6 +101,14 @@ _MYPY_OPTIONS: Final = (
     # Libraries count as untyped, so that the C code is the same wherever it is made.
     "--no-site-packages",
     "--ignore-missing-imports",
+)
+_RECORDING: Final = ("-fprofile-generate",)
+_USING_PROFILE: Final = (
+    "-fprofile-use",
+    "-fprofile-correction",  # threads count without locks
+    "-fprofile-partial-training",  # functions that the training has not run are still optimized for speed
+    "-flto=auto",
+    "-fno-plt",
 )
 
 
@@ -124,11 +136,11 @@ def obstacle() -> str | None:
     return None
 
 
-def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
+def compiled_build(top: Path = _TOP, optimization: str = "2", *, trained: bool = False) -> Path:
     """Returns the build of the sources below `top` as they are now; a new one is made. Raises `CompilerError`."""
     cache = top / "build/compiled"
     try:
-        toolchain = f"{sys.version} {sysconfig.get_platform()} mypy {version('mypy')} -O{optimization}"
+        toolchain = f"{sys.version} {sysconfig.get_platform()} mypy {version('mypy')} -O{optimization} {trained=}"
     except PackageNotFoundError:
         raise CompilerError("mypy is not installed: install Sprawl with the extra 'compile'") from None
     files = {
@@ -143,12 +155,16 @@ def compiled_build(top: Path = _TOP, optimization: str = "2") -> Path:
         for name, path in files.items():
             (tree / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(path, tree / name)
-        shutil.copytree(_extensions(tree, cache / "extensions", optimization, toolchain), tree, dirs_exist_ok=True)
+        compile_c = partial(_compile_trained, tree) if trained else _compile_c
+        extensions = _extensions(tree, cache / "extensions", optimization, toolchain, compile_c)
+        shutil.copytree(extensions, tree, dirs_exist_ok=True)
 
     return built_once(cache, [Path(__file__), *files.values()], build, f"{toolchain} {MODULES} {list(map(str, files))}")
 
 
-def _extensions(tree: Path, cache: Path, optimization: str, toolchain: str) -> Path:
+def _extensions(
+    tree: Path, cache: Path, optimization: str, toolchain: str, compile_c: Callable[[list[Extension], Path], None]
+) -> Path:
     """Returns a directory with the extension modules. The C compiler only runs if an edit has changed the C code."""
     from mypyc.build import mypycify
 
@@ -167,15 +183,30 @@ def _extensions(tree: Path, cache: Path, optimization: str, toolchain: str) -> P
         except SystemExit:
             raise CompilerError(f"mypyc has refused the source\n{messages.getvalue()}") from None
         sources = [Path(__file__), *sorted(Path(scratch).rglob("*.[ch]"))]
-        return built_once(cache, sources, partial(_compile_c, extensions), toolchain)
+        return built_once(cache, sources, partial(compile_c, extensions), toolchain)
 
 
-def _compile_c(extensions: list[Extension], out: Path) -> None:
+def _compile_trained(tree: Path, extensions: list[Extension], out: Path) -> None:
+    """The training runs real nodes, so it needs Sprawl's libraries and psutil."""
+    with tempfile.TemporaryDirectory() as scratch:
+        recording = shutil.copytree(tree, Path(scratch, "recording"))
+        _compile_c(extensions, recording, _RECORDING)
+        training = [sys.executable, "-m", "tools.bench.lockstep", "--beside=none", "--turns=1", f"--tree={recording}"]
+        environment = os.environ | {"PYTHONPATH": str(_TOP / "protocol")}
+        done = subprocess.run(training, cwd=_TOP, env=environment, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise CompilerError(f"the training has failed\n{done.stderr}")
+    if not any(Path(f"{source}.gcda").exists() for extension in extensions for source in extension.sources):
+        raise CompilerError(f"the training has left no profile: {SWITCH}={TRAINED} needs GCC")
+    _compile_c(extensions, out, _USING_PROFILE)
+
+
+def _compile_c(extensions: list[Extension], out: Path, options: Sequence[str] = ()) -> None:
     """Uses all cores. setuptools would compile the files of one extension in turn."""
-    compiler = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("CCSHARED"))]
+    compiler = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("CCSHARED")), *options]
     compiler += ["-c", "-DNDEBUG", "-fwrapv", "-w"]  # a newer compiler's warning is no error
     compiler += ["-fvisibility=hidden"]  # the modules call each other directly, not through the linker's table
-    linker = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("LDSHARED"))[1:]]
+    linker = [*_c_compiler(), *shlex.split(sysconfig.get_config_var("LDSHARED"))[1:], *options]
     compilations, links = [], []
     for extension in extensions:
         folders = [*extension.include_dirs, *sorted({Path(source).parent for source in extension.sources})]
@@ -200,7 +231,7 @@ def main() -> int:
         print(f"The data path is not compiled, because {reason}. Sprawl works, with more CPU time.", file=sys.stderr)
         return 0
     try:
-        print(compiled_build(optimization=optimization))
+        print(compiled_build(optimization=optimization, trained=os.environ.get(SWITCH) == TRAINED))
     except CompilerError as error:
         print(f"The data path could not be compiled: {error}", file=sys.stderr)
         return 1

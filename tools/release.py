@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from sprawl import __version__
-from tools.compiled import SWITCH, compiled_build, obstacle
+from tools.compiled import SWITCH, TRAINED, compiled_build, obstacle
 from tools.ports import free_port
 
 _TOP: Final = Path(__file__).parents[1]
@@ -68,8 +68,8 @@ def build_packages(out: Path) -> Path:
     if reason := obstacle():
         print(f"The release has no compiled wheel, because {reason}.")
     else:
-        compiled_build()  # raises, where a wheel would be left plain
-        _run(*build, "--target", "wheel")
+        compiled_build(trained=True)  # raises, where a wheel would be left plain
+        _run("env", f"{SWITCH}={TRAINED}", *build, "--target", "wheel")
         (wheel,) = set(out.glob("sprawl_broker-*.whl")) - {wheel}
     _run(*build, "--target", "wheel", cwd=_TOP / "deploy/testing")
     with tarfile.open(out / f"sprawl-{__version__}.tgz", "w:gz") as chart:

@@ -1,8 +1,9 @@
 # Sprawl as a container: `docker build -f deploy/docker/Dockerfile -t sprawl .` from the top of the project.
 # Takes the KAFKA_* variables of Apache Kafka's image; docs/packaging.md has what is different.
 FROM python:3.12-slim-bookworm AS build
-# `--build-arg SPRAWL_COMPILE=0` leaves the data path uncompiled. The compiler does not enter the image.
-ARG SPRAWL_COMPILE=1
+# `--build-arg SPRAWL_COMPILE=0` leaves the data path uncompiled, and 1 compiles it without a training run.
+# The compiler does not enter the image.
+ARG SPRAWL_COMPILE=trained
 # hadolint ignore=DL3008
 RUN apt-get update \
     && apt-get install --yes --no-install-recommends gcc libc6-dev \
@@ -14,9 +15,11 @@ COPY docs/alerts.md docs/operations.md ./docs/
 COPY docs/how-to/consumer-behind.md ./docs/how-to/
 COPY sprawl ./sprawl
 COPY deploy ./deploy
-COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/wheel_hook.py ./tools/
-# A failed compilation leaves a wheel for any platform, which runs slower.
-RUN pip wheel --verbose --no-cache-dir --no-deps --wheel-dir /wheels . \
+COPY tools/__init__.py tools/built_once.py tools/compiled.py tools/earlier_version.py tools/ports.py tools/wheel_hook.py ./tools/
+COPY tools/bench ./tools/bench
+# The training runs nodes, which need Sprawl's libraries. A failed compilation leaves a wheel for any platform, which runs slower.
+RUN SPRAWL_COMPILE=0 pip install --no-cache-dir --constraint deploy/constraints.txt ".[release]" \
+    && pip wheel --verbose --no-cache-dir --no-build-isolation --no-deps --wheel-dir /wheels . \
     && if [ "$SPRAWL_COMPILE" != 0 ] && ls /wheels/*-none-any.whl 2>/dev/null; then \
         echo "The data path was not compiled. To go without it, add --build-arg SPRAWL_COMPILE=0" >&2; exit 1; fi
 # `--build-arg EXTRAS=schemas` makes the small image: no SQL, tables, OpenTelemetry, or stores of Google and Azure.
