@@ -242,6 +242,7 @@ class AnyNodeProduce:
         if isinstance(outcome, ProduceResponse) and outcome.throttle_time_ms:
             connection = answer.context.connection or answer.context
             connection.mute_seconds = max(connection.mute_seconds, outcome.throttle_time_ms / 1000)
+            connection.leaders_round = max(connection.leaders_round, -outcome.throttle_time_ms / 1000)
         completed = [answer]
         for position, batch in enumerate(batches):
             row, line = rows[position], batch.line

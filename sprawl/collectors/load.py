@@ -57,6 +57,16 @@ class NodeLoadMetrics:
             "Mean time for which a Produce request waits until this node starts it.",
             lambda: None if self.latest.wait_ms is None else self.latest.wait_ms / 1000,
         )
+        registry.gauge(
+            "sprawl_paced_producers",
+            "Connections that this node makes gather their records, because it is short of time. This is no quota.",
+            lambda: self.latest.paced_producers,
+        )
+        registry.gauge(
+            "sprawl_produce_pause_seconds",
+            "Mean pause that pacing asks of a producer with each response.",
+            lambda: None if self.latest.pause_ms is None else self.latest.pause_ms / 1000,
+        )
         for name in (
             "kafka_network_socketserver_networkprocessoravgidle_percent",
             "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -89,13 +99,15 @@ class NodeLoadMetrics:
         use = self._loop_use()
         self.small_batches = SmallBatches.among(producers, seconds, use.cores)
         records_per_second = sum(counts.records for counts in producers) / seconds
-        in_line = self._turns.take_mean_wait()
-        wait = None if in_line is None or use.usual_lag is None else in_line + use.usual_lag
+        delay = self._turns.pacer.take_delay()
+        wait = None if use.usual_lag is None else delay.wait + use.usual_lag
         within_ms = self._latency_ms()
         produce_p50_ms = percentile_ms(produce_times, 50)
         answer = 0.0 if self._is_diskless else (produce_p50_ms or 0.0) / 1000
-        latency = None if wait is None else record_latency(wait, answer)
-        full = None if use.used is None else fullness(use.used, latency, producers, seconds, within_ms / 1000)
+        full = None
+        if use.used is not None and wait is not None:
+            latency = record_latency(wait, answer, delay.pause, delay.in_sockets)
+            full = fullness(use.used, latency, producers, seconds, within_ms / 1000)
         self.latest = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),
@@ -108,10 +120,12 @@ class NodeLoadMetrics:
             loop_lag_ms=None if use.longest_lag is None else round(use.longest_lag * 1000, 2),
             clients=costliest(producers, seconds),
             compiled=IS_COMPILED,
-            wait_ms=None if wait is None else round(wait * 1000, 2),
+            wait_ms=None if wait is None or not delay.requests else round((wait + delay.in_sockets) * 1000, 2),
             full=None if full is None else round(full, 3),
             highest_records_per_second=highest_rate(records_per_second, full),
             within_ms=within_ms,
+            paced_producers=delay.paced_producers,
+            pause_ms=round(delay.pause * 1000, 1),
         )
         return self.latest
 

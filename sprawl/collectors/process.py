@@ -59,6 +59,13 @@ class ProcessMetrics:
         self._loop_times.append(self._loop_clock.read())
         self._expect(asyncio.get_running_loop())
 
+    def forget_start(self) -> None:
+        """Lets `loop_use` begin now, because the work of a node's start is no load."""
+        assert self._loop_clock is not None, "`start` comes first"
+        self._loop_times = deque([self._loop_clock.read()])
+        self._lags.clear()
+        self._probed_lags.clear()
+
     def stop(self) -> None:
         if self._timer is not None:
             self._timer.cancel()

@@ -204,6 +204,13 @@ class BrokerConfig(
     socket_listen_backlog_size: int = setting(
         INT, 50, "Largest number of connections that wait to be accepted.", at_least(1)
     )
+    sprawl_produce_pacing_enable: bool = setting(
+        BOOLEAN,
+        True,
+        "Lets a node with a standing queue of requests slow down its producers' small batches, so that they gather "
+        "larger ones.",
+        dynamic=True,
+    )
     connections_max_idle_ms: int = setting(
         LONG, 600_000, "Time without a request after which a connection is closed; negative: never."
     )

@@ -45,7 +45,10 @@ class NodeLoad(Struct, kw_only=True):
     loop_lag_ms: Annotated[float | None, "Longest delay of a timer, and so of a request before it is read."] = None
     clients: Annotated[list[ClientLoad], "The ten costliest producers, in order."] = field(default_factory=list)
     compiled: Annotated[bool | None, "False if the data path runs as plain Python, which takes more CPU time."] = False
-    wait_ms: Annotated[float | None, "Mean time until the node starts a Produce request. Null without requests."] = None
+    wait_ms: Annotated[
+        float | None,
+        "Mean time until the node starts a Produce request, estimated for full sockets. Null without requests.",
+    ] = None
     full: Annotated[
         float | None,
         "Traffic as a part of the most that the node serves within `within_ms`; overloaded from 1, and at most 2. "
@@ -55,6 +58,10 @@ class NodeLoad(Struct, kw_only=True):
         float | None, "Estimated rate from producers at which the node is full. Null with too little traffic to tell."
     ] = None
     within_ms: Annotated[int | None, "The setting `sprawl.capacity.latency.ms`."] = None
+    paced_producers: Annotated[
+        int | None, "Connections that the node makes gather their records. Null for nodes of version 0.4.0 or earlier."
+    ] = None
+    pause_ms: Annotated[float | None, "Mean pause that pacing asks of a producer with each response."] = None
 
 
 class LoadRow(NodeLoad):

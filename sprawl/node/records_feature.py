@@ -213,6 +213,7 @@ class RecordsFeature(NodeFeature):
             memory=node.listeners.answers,
             traffic=self.traffic,
         )
+        node.listeners.turns.pacer.is_enabled = lambda: node.present().sprawl_produce_pacing_enable
         self._produce = ProduceHandlers(
             self.router,
             access,

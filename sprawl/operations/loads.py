@@ -52,6 +52,8 @@ def load_sentence(load: NodeLoad) -> str:
         parts.insert(0, f"load {load.full:.0%}")
     if highest := load.highest_records_per_second:
         parts.append(f"takes about {highest:,.0f} records a second within {load.within_ms:,} ms")
+    if load.paced_producers:
+        parts.append(f"paces {load.paced_producers:,} producers, so that they send larger batches")
     if load.wait_ms is not None:
         parts.append(f"a produce request waits {load.wait_ms:,.1f} ms for its turn")
     if (batches := load.batches_per_second) is not None:

@@ -13,6 +13,8 @@ from typing import Final, Protocol
 BATCH_BYTES: Final = 15_000
 REQUEST_BYTES: Final = 25_000
 """A batch, and the request around it, cost a node as much CPU time as so many bytes of records."""
+FULL_BATCH_BYTES: Final = 12_000
+"""Mean size of batches that Java's `batch.size` limits."""
 MOST_PRODUCERS: Final = 1000
 """Clients choose their ids, so the ids of one period are bounded. Further clients are counted together."""
 _LONGEST_ID: Final = 200

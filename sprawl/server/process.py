@@ -184,6 +184,7 @@ class _NodeProcess:
         await self._http_server.start()
         self._telling.cancel()
         collector.calm()
+        self._process_metrics.forget_start()
         where = ", ".join(f"{name}://{address(host, port)}" for name, host, port in self._node.addresses)
         log.info("ready in %.2f s: %s", seconds_since_start() or self._runtime.clock.monotonic() - self._began, where)
         self._manager.ready(where)

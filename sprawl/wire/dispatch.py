@@ -79,6 +79,8 @@ class RequestContext:
     """Connections only."""
     mute_seconds: float = 0.0
     """Connections only: time for which nothing is read, once the next response is sent (KIP-219)."""
+    leaders_round: float = 0.0
+    """Connections only: the longest round of pacing that other nodes have told since the last answer (`pacing.py`)."""
     sent_on_at: float | None = None
     """Connections only: time from which an isolated node sends the client to other nodes."""
     latest: RequestContext | None = None
@@ -403,7 +405,7 @@ def close_unstarted(work: object) -> None:
 class Pending:
     """One request, from the call of its handler until its answer is sent."""
 
-    __slots__ = ("answer", "correlation_id", "outcome", "request", "size", "version", "work")
+    __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "size", "version", "work")
 
     def __init__(self, request: Request, version: int, correlation_id: int, outcome: Outcome) -> None:
         """`version` is that of the answer."""
@@ -413,6 +415,7 @@ class Pending:
         self.outcome = outcome
         self.size = 0
         """Bytes of the request."""
+        self.arrival = 0.0
         self.work: asyncio.Future[None] | Later | None = None
         """The work that ends if the client goes."""
         self.answer: list[Buffer] | None = None

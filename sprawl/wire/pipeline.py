@@ -14,12 +14,23 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from sprawl.wire.dispatch import Hangup, Later, Outcome, Pending, Postponed, close_unstarted, logged_failure
+from sprawl.wire.dispatch import (
+    Hangup,
+    Later,
+    Outcome,
+    Pending,
+    Postponed,
+    RequestContext,
+    close_unstarted,
+    logged_failure,
+)
 from sprawl.wire.memory import RequestMemory
+from sprawl.wire.pacing import ProducerPace
 from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.message import Response
+from sprawl_protocol.messages import ProduceRequest, ProduceResponse
 from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
@@ -41,6 +52,7 @@ class Pipeline:
         "_has_backlog",
         "_memory",
         "_now",
+        "_pace",
         "_sends_soon",
         "_turns",
         "_waiting_since",
@@ -63,6 +75,7 @@ class Pipeline:
         self._memory = memory
         self._turns = turns
         self._now = now
+        self._pace: ProducerPace | None = None
         self._sends_soon = False
         self._has_backlog = False
         """True if the last read has left requests in the socket."""
@@ -76,9 +89,8 @@ class Pipeline:
 
     def receive(self, frames: list[memoryview], now: float, *, has_more: bool) -> None:
         """`has_more`: the read has filled its buffer."""
-        had_backlog = self._has_backlog
         self._has_backlog = has_more and len(frames) > _WINDOW
-        if not self.received and not (had_backlog and self._has_backlog):
+        if not self.received:
             self._waiting_since = now
         for frame in frames:
             self._memory.take(len(frame))
@@ -117,9 +129,7 @@ class Pipeline:
             if not is_produce:
                 self._start_next(connection)
             elif self._turns.is_open:
-                began = self._now()
-                self._start_next(connection)
-                self._turns.spend(self._now() - began, began - self._waiting_since)
+                self._start_produce(connection)
             else:
                 self.awaits_turn = True
                 self._turns.wait(self._take_turn)
@@ -128,31 +138,55 @@ class Pipeline:
     def restart_wait(self, now: float) -> None:
         """Forgets the wait so far, because a quota, a limit or the client has caused it, and not the node's load."""
         self._waiting_since = now
+        if self._pace is not None:
+            self._pace.backlog_intervals = 0
 
     def _take_turn(self) -> None:
         self.awaits_turn = False
         self.start_what_may_start()
 
-    def _start_next(self, connection: Connection) -> None:
+    def _start_produce(self, connection: Connection) -> None:
+        began = self._now()
+        overlaps = len(self.received) + len(self.under_way) > 1
+        pending = self._start_next(connection)
+        cost = self._now() - began
+        self._turns.spend(cost)
+        if pending is None or not isinstance(request := pending.request, ProduceRequest):
+            return
+        pace = self._pace
+        if pace is None:
+            pace = self._pace = ProducerPace(connection.context.software_name, connection.context.relayed is not None)
+        batches = 0
+        for topic in request.topic_data:
+            batches += len(topic.partition_data)
+        self._turns.pacer.starting(pace, began, began - pending.arrival)
+        pace.count(batches, pending.size, cost, overlaps, self._has_backlog)
+        if pace.buffered_rate != connection.buffered_rate:
+            connection.size_receive_buffer(pace)
+
+    def _start_next(self, connection: Connection) -> Pending | None:
+        """Returns None if the request has not started."""
         frame = self.received.pop(0)
         try:
             pending = connection.dispatch(frame, alone=not self.under_way)
         except Postponed:
             self.received.insert(0, frame)
             connection.mute()
-            return
+            return None
         except Exception as problem:  # noqa: BLE001 - all are logged
             self._memory.give_back(len(frame))
             if connection.context.relayed is None:
                 self._fail(connection, problem)
             else:
                 connection.send(connection.refuse_relayed(int.from_bytes(frame[4:8], "big"), problem))
-            return
+            return None
         pending.size = len(frame)
+        pending.arrival = self._waiting_since
         self.under_way.append(pending)
         self._follow(connection, pending, pending.outcome)
         if connection.context.mute_seconds:  # the requests behind it must wait, also if it has no answer yet
             connection.mute()
+        return pending
 
     def _fail(self, connection: Connection, problem: Exception) -> None:
         self.drop_received()
@@ -210,6 +244,8 @@ class Pipeline:
 
     def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
         """Sends an answer in its order, together with others that may follow in this turn."""
+        if isinstance(response, ProduceResponse) and not response.throttle_time_ms:
+            response.throttle_time_ms = self._pause_ms(connection.context, pending)
         try:
             pending.answer = pending.encode(response)
         except Exception as problem:  # noqa: BLE001 - all are logged
@@ -226,6 +262,18 @@ class Pipeline:
         elif not self._sends_soon:
             self._sends_soon = True
             asyncio.get_running_loop().call_soon(self._send_gathered)
+
+    def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
+        """Returns the producer's pause. A relay gets the negated round instead, which older nodes ignore."""
+        pacer, request = self._turns.pacer, pending.request
+        if context.relayed is not None:
+            return -int(pacer.round * 1000)
+        leaders_round = context.leaders_round
+        context.leaders_round = 0.0
+        # A pause would also hold up the commit of a transaction.
+        if self._pace is None or not isinstance(request, ProduceRequest) or request.transactional_id is not None:
+            return 0
+        return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
 
     def _send_gathered(self) -> None:
         self._sends_soon = False

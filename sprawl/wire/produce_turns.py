@@ -12,6 +12,8 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final
 
+from sprawl.wire.pacing import Pacer
+
 BUDGET_SECONDS: Final = 0.010
 """A turn ends with a sync and with an answer to each consumer, whatever it has taken. With 2 ms, these took so much of
 a busy node's time that records waited four times as long."""
@@ -29,13 +31,9 @@ class ProduceTurns:
         self.is_open = True
         self._spent = 0.0
         self._waiting: deque[Callable[[], None]] = deque()
-        self._requests = 0
-        self._waited = 0.0
+        self.pacer = Pacer()
 
-    def spend(self, seconds: float, waited: float) -> None:
-        """`waited`: seconds from the request's arrival to its start."""
-        self._requests += 1
-        self._waited += waited
+    def spend(self, seconds: float) -> None:
         self._spent += seconds
         if self._spent >= BUDGET_SECONDS and self.is_open:
             self.is_open = False
@@ -45,13 +43,6 @@ class ProduceTurns:
     def wait(self, resume: Callable[[], None]) -> None:
         """Calls `resume` in a later turn, after all connections that wait already. Only while it is not open."""
         self._waiting.append(resume)
-
-    def take_mean_wait(self) -> float | None:
-        """Returns the mean wait of the requests since the last call, in seconds; None without requests."""
-        mean = self._waited / self._requests if self._requests else None
-        self._requests = 0
-        self._waited = 0.0
-        return mean
 
     def _next_turn(self, left_to_others: int, deadline: float) -> None:
         loop = asyncio.get_running_loop()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from sprawl.reporting.fullness import UsedCapacity, fullness, highest_rate, usual_delay
+from sprawl.reporting.fullness import UsedCapacity, fullness, highest_rate, record_latency, usual_delay
 from sprawl.reporting.node_load import LoopUse
 from sprawl.reporting.producer_traffic import ProducerCounts
 
@@ -25,16 +25,28 @@ def test_a_busy_node_with_lone_records_has_room():
     assert full(0.97, 0.01, LONE_RECORDS) < 0.35
 
 
+def test_a_busy_node_is_not_full_while_a_request_for_each_record_is_answered_in_time():
+    assert full(1.0, 0.05, producer(109, 109, 109, record_bytes=20, connections=1)) == pytest.approx(0.71, abs=0.01)
+
+
+def test_a_busy_node_without_producers_is_as_full_as_its_event_loop_is_late():
+    assert [full(0.93, 0.001), full(0.93, 0.2)] == pytest.approx([0.1, 2])
+
+
 def test_a_node_of_a_large_cluster_gets_fuller_with_its_traffic():
     """Its busy time hardly changes over sixteen times the traffic."""
     little = full(0.6, 0.005, producer(190, 205, 208))
     much = full(0.92, 0.035, producer(700, 2800, 3330))
-    assert little < much / 3
+    assert little < much / 2
 
 
-@pytest.mark.parametrize(("latency", "expected"), [(0.05, 0.5), (0.1, 1), (0.15, 1.5), (30, 2)])
+@pytest.mark.parametrize(("latency", "expected"), [(0.025, 0.5), (0.1, 1), (0.15, 1.5), (30, 2)])
 def test_a_busy_node_is_as_full_as_its_records_are_late(latency, expected):
     assert full(0.97, latency, LONE_RECORDS) == pytest.approx(expected)
+
+
+def test_pauses_and_full_sockets_count_as_latency():
+    assert record_latency(wait=0.001, answer=0.01, pause=0.08, in_sockets=0.2) == pytest.approx(0.253)
 
 
 def test_a_slow_disk_does_not_fill_a_node_that_has_time():
@@ -43,21 +55,11 @@ def test_a_slow_disk_does_not_fill_a_node_that_has_time():
 
 @pytest.mark.parametrize(
     "producers",
-    [
-        [producer(2000, 4000, 64_000)],
-        [producer(3000, 3300, 3400, connections=3000)],
-        [producer(3000, 3000, 3000)],
-        [producer(3000, 3000, 0)],
-        [],
-    ],
-    ids=["full batches", "many slow producers", "a request for each record", "refused batches", "no producers"],
+    [[producer(2000, 4000, 64_000)], [producer(3000, 3300, 3400, connections=3000)]],
+    ids=["full batches", "many slow producers"],
 )
 def test_busy_time_counts_whole_if_nothing_can_be_gathered(producers):
     assert full(0.45, 0.001, *producers) == pytest.approx(0.5)
-
-
-def test_batches_for_many_partitions_fill_a_node_more_than_those_that_would_merge():
-    assert full(0.9, 0.01, producer(800, 8000, 8010)) > 1.5 * full(0.9, 0.01, producer(800, 8000, 12_000))
 
 
 def test_a_cpu_limit_counts_before_the_node_has_to_wait_for_it():

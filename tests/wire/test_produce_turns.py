@@ -1,6 +1,7 @@
 """Producers share a budget for each turn of the event loop. Other requests do not wait for it."""
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -9,7 +10,14 @@ from sprawl.wire.produce_turns import BUDGET_SECONDS, ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.framing import SCRATCH_BYTES
-from sprawl_protocol.messages import HeartbeatRequest, HeartbeatResponse, ProduceRequest, ProduceResponse
+from sprawl_protocol.messages import (
+    HeartbeatRequest,
+    HeartbeatResponse,
+    PartitionProduceData,
+    ProduceRequest,
+    ProduceResponse,
+    TopicProduceData,
+)
 from tests.wire.test_connection import Harness
 
 
@@ -80,29 +88,44 @@ async def test_long_turns_of_others_do_not_starve_producers(loop_time):
 
 async def test_a_request_waits_from_its_arrival_to_its_start():
     node = Node(2)
-    assert node.turns.take_mean_wait() is None
     node.flood(0, "a", 2)
     node.flood(1, "b", 1)
     while len(node.served) < 3:
         await asyncio.sleep(0)
     # The first request starts at once. Each of the others waits for one request.
-    assert node.turns.take_mean_wait() == pytest.approx(BUDGET_SECONDS)
-    assert node.turns.take_mean_wait() is None
+    assert node.turns.pacer.take_delay().wait == pytest.approx(BUDGET_SECONDS)
+    assert node.turns.pacer.take_delay().requests == 0
 
 
-@pytest.mark.parametrize(("requests_in_read", "wait"), [(4, 0), (64, 3)], ids=["a window", "a backlog"])
-async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_read, wait):
-    turns = ProduceTurns()
-    client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
-    name = "x" * (SCRATCH_BYTES // requests_in_read - len(b"".join(frame_request(1, "", ProduceRequest(acks=1), 9))))
-    request = b"".join(frame_request(1, name, ProduceRequest(acks=1), 9))
-    for second in range(4):
+@pytest.mark.parametrize(
+    ("requests_in_read", "mute_seconds", "piles_up"),
+    [(4, 0, False), (64, 0, True), (64, 1, False)],
+    ids=["a window", "a backlog", "a quota"],
+)
+async def test_requests_that_pile_up_in_the_socket_count_as_waiting_and_shrink_it(
+    requests_in_read, mute_seconds, piles_up
+):
+    turns, sizes = ProduceTurns(), []
+    buffer = SimpleNamespace(round_trip=lambda: 0.0, resize=sizes.append)
+    client = Harness({ApiKey.PRODUCE: lambda *_: produce()}, ConnectionLimits(), turns=turns, buffer=buffer)
+
+    def produce():
+        client.now += 1e-6
+        return ProduceResponse()
+
+    batch = ProduceRequest(acks=1, topic_data=[TopicProduceData(name="t", partition_data=[PartitionProduceData()])])
+    name = "x" * (SCRATCH_BYTES // requests_in_read - len(b"".join(frame_request(1, "", batch, 9))))
+    request = b"".join(frame_request(1, name, batch, 9))
+    for second in range(5):
         client.now = second
+        client.connection.context.mute_seconds = mute_seconds
         client.receive(request * requests_in_read)
-        latest = turns.take_mean_wait()
-    assert latest == wait
-    client.receive(request)
-    assert turns.take_mean_wait() == 0
+        client.connection.end_throttling()
+    assert (turns.pacer.take_delay().in_sockets > 0, bool(sizes)) == (piles_up, piles_up)
+    for second in range(5, 10):
+        client.now = second
+        client.receive(request)
+    assert sizes[-1:] == [None] * piles_up
 
 
 async def test_the_pause_of_a_quota_is_no_wait_for_the_node():
@@ -110,7 +133,7 @@ async def test_the_pause_of_a_quota_is_no_wait_for_the_node():
     client = Harness({ApiKey.PRODUCE: lambda *_: ProduceResponse()}, ConnectionLimits(), turns=turns)
     client.connection.context.mute_seconds = 5.0
     client.receive(b"".join(frame_request(1, "a", ProduceRequest(acks=1), 9)) * 2)
-    assert turns.take_mean_wait() == 0
+    assert turns.pacer.take_delay().wait == 0
     client.now = 5.0
     client.connection.end_throttling()
-    assert turns.take_mean_wait() == 0
+    assert turns.pacer.take_delay().wait == 0

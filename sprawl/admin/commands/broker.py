@@ -89,6 +89,7 @@ def _load_row(load: LoadRow) -> Cells:
         "busy": None if load.busy is None else f"{load.busy:.0%}",
         "batches/s": load.batches_per_second,
         "wait ms": load.wait_ms,
+        "paced": load.paced_producers,
         "produce ms": load.produce_p50_ms,
         "produce p99": load.produce_p99_ms,
         "commit p99": load.commit_p99_ms,

@@ -47,6 +47,7 @@ const NODES = [
   figure("Batches/s", "batches_per_second", whole),
   figure("Produced", "bytes_per_second", rate, "number wide"),
   figure("Wait", "wait_ms", milliseconds, "number wide"),
+  figure("Paced", "paced_producers", whole, "number wide"),
   latency("Produce, median", "produce_p50_ms", "number wide"),
   latency("Produce, 99%", "produce_p99_ms"),
   latency("Commit, 99%", "commit_p99_ms", "number wide"),
