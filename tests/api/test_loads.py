@@ -94,7 +94,7 @@ async def test_an_ended_alert_tells_its_duration_instead_of_its_complaint(tmp_pa
     monkeypatch.setattr("sprawl.alerts.load.BUSY_SECONDS", 0.0)
     async with asked(tmp_path) as api:
         for busy in (0.97, 0.1):
-            api.world.loop_use = LoopUse(busy=busy, cores=busy, longest_lag=0.0)
+            api.world.loop_use = LoopUse(busy=busy, cores=busy, longest_lag=0.2, usual_lag=0.1)
             await api.world.watch.measure()
         while api.world.built[0].metadata.events.due:
             await asyncio.sleep(0.01)

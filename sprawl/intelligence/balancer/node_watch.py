@@ -47,7 +47,8 @@ class ClientService:
             if load.records_per_second and load.wait_ms is not None and load.produce_p50_ms is not None:
                 records += load.records_per_second
                 size += load.bytes_per_second or 0.0
-                milliseconds += load.records_per_second * record_latency(load.wait_ms, load.produce_p50_ms)
+                latency_ms = record_latency(load.wait_ms, load.produce_p50_ms, load.pause_ms or 0.0, in_sockets=0.0)
+                milliseconds += load.records_per_second * latency_ms
         return cls(milliseconds / records, records, size, _fullest(loads)) if records else None
 
     @classmethod
