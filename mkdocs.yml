@@ -53,6 +53,7 @@ nav:
       - monitoring.md
       - packaging.md
       - cluster.md
+      - hotspots.md
       - balancer.md
       - storage.md
       - tiers.md

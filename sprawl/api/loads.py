@@ -1,12 +1,15 @@
-"""Describes the load and the disk of each node over HTTP, and the age of the backup."""
+"""Describes the load and the disk of each node over HTTP, the findings of its gossip, and the age of the backup."""
 
 from __future__ import annotations
 
 from msgspec import structs
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.contract.loads import DISK, ClusterBackup, DiskFigures, DiskRow, LoadRow
 from sprawl.controller.slow_disks import stepped_aside
+from sprawl.operations.gossip import joined_findings
 
 
 class LoadRoutes(HttpRoutes):
@@ -17,6 +20,13 @@ class LoadRoutes(HttpRoutes):
         loads = await cluster.loads()
         call.silent.update(cluster.missed)
         return loads
+
+    @route("GET", "/v1/gossip")
+    async def list_gossip_findings(self, call: ApiCall) -> list[GossipFinding]:
+        """Nodes that gossip has found, suspected or declared dead, oldest first. Each node keeps its last 100."""
+        answers = await self._cluster.calls.ask(GOSSIP_FINDINGS, NoQuery(), call.caller)
+        call.silent.update(answers.silent)
+        return joined_findings(answers.rows())
 
 
 class DiskRoutes(HttpRoutes):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from operator import itemgetter
 from typing import Annotated, Any, Final, Literal
@@ -21,6 +21,7 @@ from sprawl.contract.topic_activity import (
     TOPIC_WRITERS,
     ActivityQuery,
     RecentWriter,
+    TierSums,
     TopicClients,
     TopicSums,
 )
@@ -34,6 +35,16 @@ class TopicActivity:
     groups: Mapping[str, Sequence[str]]
     silent: frozenset[int] = frozenset()
     """Nodes that did not answer."""
+    tiers: Mapping[str, TierSums] = field(default_factory=dict)
+    without_tiers: frozenset[int] = frozenset()
+    """Nodes that did not answer, or are too old to tell their tiers."""
+
+    def tiers_of(self, health: TopicHealth) -> TierSums | None:
+        """Returns None if a partition has no leader, or its leader did not tell."""
+        untold = self.without_tiers
+        if health.leaderless or (untold and any(partition.leader in untold for partition in health.topic.partitions)):
+            return None
+        return self.tiers.get(health.topic.name) or TierSums()
 
     def of(self, health: TopicHealth) -> TopicSums | None:
         """Returns None if a leader of the topic did not answer."""
@@ -53,6 +64,8 @@ _SORTS: Final[Mapping[str, Callable[[TopicHealth, TopicActivity], Any]]] = {
     "groups": lambda health, known: len(known.groups.get(health.topic.name, ())),
     "newest": lambda health, known: max((known.of(health) or _NOTHING).newest, 0),
     "bytes": lambda health, known: (known.of(health) or _NOTHING).bytes,
+    "memory_bytes": lambda health, known: (known.tiers_of(health) or TierSums()).memory,
+    "bucket_bytes": lambda health, known: (known.tiers_of(health) or TierSums()).bucket,
     "records": lambda health, known: (known.of(health) or _NOTHING).records,
     "bytes_in": lambda health, known: (known.of(health) or _NOTHING).bytes_in,
 }
@@ -103,6 +116,8 @@ class TopicActivityRoutes(HttpRoutes):
             row.bytes, row.records = sums.bytes, sums.records
             row.bytes_in, row.records_in = round(sums.bytes_in, 1), round(sums.records_in, 1)
             row.newest = max(sums.newest, 0) if sums.records else None
+        if tiers := known.tiers_of(health):
+            row.memory_bytes, row.bucket_bytes = tiers.memory, tiers.bucket
         return row
 
     @route("GET", "/v1/topics/{topic}/clients", problems=(404,))
@@ -121,6 +136,7 @@ class TopicActivityRoutes(HttpRoutes):
         """Adds up the answers of all nodes about the named topics, or about all."""
         answers = await self._cluster.calls.ask(TOPIC_ACTIVITY, ActivityQuery(names), caller)
         sums: dict[str, TopicSums] = {}
+        tiers: defaultdict[str, TierSums] = defaultdict(TierSums)
         groups: defaultdict[str, list[str]] = defaultdict(list)
         for answer in answers.by_node.values():
             async for part in in_turns(answer.topics):
@@ -130,9 +146,16 @@ class TopicActivityRoutes(HttpRoutes):
                 total.newest = max(total.newest, part.newest)
                 total.bytes_in += part.bytes_in
                 total.records_in += part.records_in
+                if answer.tiers is not None:
+                    tiers[part.name].memory += answer.tiers[part.name].memory
+                    tiers[part.name].bucket += answer.tiers[part.name].bucket
             for group, topics in answer.groups.items():
                 for name in topics:
                     groups[name].append(group)
         return TopicActivity(
-            sums, {name: sorted(readers) for name, readers in groups.items()}, frozenset(answers.silent)
+            sums,
+            {name: sorted(readers) for name, readers in groups.items()},
+            frozenset(answers.silent),
+            tiers,
+            frozenset([*answers.silent, *(node for node, answer in answers.by_node.items() if answer.tiers is None)]),
         )

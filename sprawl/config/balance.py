@@ -88,6 +88,12 @@ class ForecastConfig:
         True,
         "Lets nodes report the load of their partitions, and the controller forecast it. The balancer needs both.",
     )
+    sprawl_forecast_note: str = setting(
+        STRING,
+        "",
+        "Text that commands and screens show beside hotspots, for example to say that the history is a load test.",
+        dynamic=True,
+    )
     sprawl_forecast_memory_bytes: int = setting(
         LONG,
         1_073_741_824,

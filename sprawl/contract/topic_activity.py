@@ -25,11 +25,18 @@ class TopicSums(Struct, array_like=True):
     records_in: float = 0.0
 
 
+class TierSums(Struct, array_like=True):
+    memory: int = 0
+    bucket: int = 0
+
+
 class NodeActivity(Struct):
     topics: list[TopicSums]
     """Sums over the partitions that the node leads."""
     groups: dict[str, list[str]]
     """Topics of the groups that the node coordinates."""
+    tiers: dict[str, TierSums] | None = None
+    """Bytes of the same partitions, by topic. None from nodes before 0.5.0."""
 
 
 class RecentWriter(Struct):

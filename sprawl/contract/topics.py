@@ -112,7 +112,18 @@ class ActiveTopic(TopicSummary, kw_only=True):
     newest: Annotated[int | None, "Time of the newest record, in milliseconds since 1970; null: no records."] = None
     bytes_in: Annotated[float | None, "Bytes from producers per second, in the last minute."] = None
     records_in: Annotated[float | None, "Records from producers per second, in the last minute."] = None
+    memory_bytes: Annotated[int | None, "Newest records in the leaders' memory; null: a leader does not tell."] = None
+    bucket_bytes: Annotated[int | None, "Segments in the object store; null likewise."] = None
     groups: Annotated[list[str], "Groups that have committed offsets of the topic."]
+
+
+class TopicTiers(Struct):
+    """A row of `tier usage`. A record may be in several tiers. None: a leader does not tell."""
+
+    name: str
+    memory_bytes: int | None
+    disk_bytes: int | None
+    bucket_bytes: int | None
 
 
 class NewTopic(Struct):

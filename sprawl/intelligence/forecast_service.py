@@ -64,10 +64,17 @@ class Forecasting:
         self.starts = 0
         self._problem = ""
         """The last logged reason why there are no trees."""
+        self._failure = ""
+        """Reason why the process has ended, until the next one answers."""
         self._followed = ""
         self._offset: int | None = None
         self._foresee_at = self._learn_at = 0
         """Wall-clock times."""
+
+    @property
+    def problem(self) -> str:
+        """Returns what delays forecasts; empty if nothing does."""
+        return self._failure or self._problem
 
     def latest(self) -> Expectation | None:
         """Returns the latest forecast; None if there is none or it is too old."""
@@ -84,6 +91,7 @@ class Forecasting:
             except (OSError, TimeoutError) as problem:
                 pause = self.backoff.after(self._runtime.clock.monotonic() - began)
                 log.warning("forecaster: %s; restarting it in %g s", str(problem) or "no answer", pause)
+                self._failure = f"the forecaster has failed, and starts again: {str(problem) or 'no answer'}"
                 await sleep(pause)
 
     async def _keep(self, wanted: Callable[[], bool]) -> None:
@@ -140,6 +148,7 @@ class Forecasting:
         if now >= self._foresee_at:
             expectation = messages.expectation(await self._ask(worker, Foresee(now - _REPORTS_LATE_MS)))
             self._foresee_at = (now - _REPORTS_LATE_MS) // _STEP_MS * _STEP_MS + _STEP_MS + _REPORTS_LATE_MS
+            self._failure = ""
             if expectation is not None:
                 self._expected = expectation
                 self._log_source(expectation)

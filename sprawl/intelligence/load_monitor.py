@@ -87,7 +87,7 @@ class LoadMonitor:
         self._since_ms = 0
         """Time from which reports are read."""
         self._outlook: Outlook | None = None
-        self._traffic = LastingTraffic()
+        self.traffic = LastingTraffic()
         self.forecasting: Forecasting | None = None
 
     def outlook(self) -> Outlook | None:
@@ -245,7 +245,7 @@ class LoadMonitor:
                 self.forecasting = None
 
     def _can_forecast(self) -> bool:
-        return self._quorum.leading and self._traffic.lasts
+        return self._quorum.leading and self.traffic.lasts
 
     async def _take(self, data: bytes | bytearray) -> int:
         """Takes record batches and returns the next offset."""
@@ -254,7 +254,7 @@ class LoadMonitor:
         if not collected.prepared:
             await self._runtime.in_thread(collected.prepare)
         self._outlook = None
-        self._traffic.take(data, self._clock.wall_ms(), self._quorum.image)
+        self.traffic.take(data, self._clock.wall_ms(), self._quorum.image)
         return collected.take(data, self._clock.wall_ms())
 
 

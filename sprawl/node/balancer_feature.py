@@ -15,6 +15,7 @@ from sprawl.contract.balancer import (
     RECENT_LOAD,
     UNDO_MOVES,
 )
+from sprawl.contract.hotspots import HOTSPOTS
 from sprawl.contract.topics import GROW_TOPICS
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.healing.growth_orders import GrowthOrders
@@ -22,6 +23,7 @@ from sprawl.healing.healing import Healing
 from sprawl.healing.healing_service import HealingService
 from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.balancer.service import BalancerService
+from sprawl.intelligence.hotspot_queries import HotspotQueries
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.meter import SPAN_SECONDS
 from sprawl.intelligence.load.recent import RecentLoad
@@ -76,6 +78,10 @@ class BalancerFeature(NodeFeature):
         metadata.calls.serve(MOVES, orders.history)
         metadata.calls.serve(RECENT_LOAD, recent_load.report)
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
+        hotspots = HotspotQueries(
+            monitor, orders, node.image, lambda: node.present().sprawl_forecast_note, runtime, metadata.authorizer
+        )
+        metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
 
     def _new_healing(self) -> Healing:
         config = self._config

@@ -13,6 +13,7 @@ from sprawl.reporting.producer_traffic import ProducerTraffic
 if TYPE_CHECKING:
     from sprawl.config.broker import BrokerConfig
     from sprawl.config.identity import Identity
+    from sprawl.contract.gossip import GossipFinding
     from sprawl.controller.controller_client import ServeHere
     from sprawl.diskless.partitions import JournalNames
     from sprawl.gossip.digest import Digest
@@ -60,6 +61,7 @@ class NodeParts:
     node_journals: JournalNames | None = None
     """Returns the journal that has this node's own logs, if it has no volume."""
     producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)
+    gossip_findings: Callable[[], list[GossipFinding]] = list
 
     def image(self) -> MetadataImage:
         return self.quorum.image

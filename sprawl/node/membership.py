@@ -20,10 +20,12 @@ import asyncio
 import logging
 import math
 from asyncio.tasks import sleep
+from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from sprawl.contract.gossip import GossipFinding
 from sprawl.controller.controller import Controller
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.lifeguard import SwimSettings
@@ -57,6 +59,7 @@ _NEWS_SECONDS: Final = 30.0
 as running until its session expires."""
 _ASK_TIMEOUT: Final = 0.5
 """Timeout of the controller's request to a suspected node."""
+_FINDINGS: Final = 100
 _ASK_AGAIN: Final = 0.5
 _BIND_AGAIN: Final = 5.0
 """Seconds between two attempts to get the UDP port."""
@@ -105,6 +108,8 @@ class Membership:
         self._was_in_doubt = False
         self._remember_at = -math.inf
         self._gossip: Gossip | None = None
+        self.findings: deque[GossipFinding] = deque(maxlen=_FINDINGS)
+        """The latest changes that this node has noticed."""
         self._wanted = asyncio.Event()
         self._doubts = asyncio.Event()
         self._asking: set[int] = set()
@@ -292,6 +297,10 @@ class Membership:
     # -- hints for the controller -----------------------------------------------------------------------------------
 
     def _happened(self, event: MemberEvent) -> None:
+        if event.what is not MemberChange.FORGOTTEN:
+            member, now_ms = event.member, self._runtime.clock.agreed_ms()
+            life = f"{member.life}" if event.what is MemberChange.JOINED else f"{member.life}.{member.incarnation}"
+            self.findings.append(GossipFinding(now_ms, member.node_id, event.what.value, [self._me.node_id], life))
         if event.what in _WELL:
             self._controller.brokers.heartbeats.lives(event.member.node_id)
         self._doubts.set()

@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from sprawl.client_metrics.service import ClientTelemetry
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.client_facts import CLIENT_FACTS
+from sprawl.contract.gossip import GOSSIP_FINDINGS, GossipFinding
 from sprawl.contract.groups import EARLIER_LAGS, LAG_HISTORY, LAG_SECONDS, LAGS, OneGroup, SentLag
 from sprawl.contract.loads import KEPT_TRAFFIC, LOAD, TRAFFIC, NodeLoad, TrafficQuery
 from sprawl.contract.topic_activity import TOPIC_ACTIVITY, TOPIC_WRITERS
@@ -38,6 +39,7 @@ class MonitoringFeature(NodeFeature):
         transactions: TransactionsFeature,
     ) -> None:
         self._authorizer = metadata.authorizer
+        self._gossip_findings = node.gossip_findings
         self.client_telemetry = ClientTelemetry(
             node.runtime,
             node.config.telemetry_max_bytes,
@@ -55,6 +57,7 @@ class MonitoringFeature(NodeFeature):
         metadata.calls.serve(OPEN_TRANSACTIONS, unread.open_transactions)
         metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)
         metadata.calls.serve(LOAD, self._load)
+        metadata.calls.serve(GOSSIP_FINDINGS, self._gossip)
         metadata.calls.serve(TRAFFIC, self._traffic)
         metadata.calls.serve(KEPT_TRAFFIC, self._kept_traffic)
         metadata.calls.serve(LAGS, self._lags)
@@ -65,6 +68,10 @@ class MonitoringFeature(NodeFeature):
     async def _load(self, requester: Requester, _: NoQuery) -> NodeLoad | None:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         return self.history.load
+
+    async def _gossip(self, requester: Requester, _: NoQuery) -> list[GossipFinding]:
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return self._gossip_findings()
 
     async def _traffic(self, requester: Requester, query: TrafficQuery) -> list[Counts | None]:
         self._check_traffic(requester, query)

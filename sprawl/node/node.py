@@ -286,6 +286,7 @@ class BrokerNode:
             UsedCapacity(self._cpu_seconds, self._runtime.clock.monotonic),
             self._open_store,
             None if stored is None else stored.journals,
+            gossip_findings=lambda: [] if self.membership is None else list(self.membership.findings),
         )
         for feature in services.features:
             self._undo.push_async_callback(feature.stop)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from sprawl.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TopicSums
+from sprawl.contract.topic_activity import ActivityQuery, NodeActivity, RecentWriter, TierSums, TopicSums
 from sprawl.contract.topics import LocatedSegment, OneTopic, SegmentsQuery
 from sprawl.node.feature import NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
@@ -40,6 +40,7 @@ class TopicQueries:
         partitions = self._records.partitions if query.topics is None else self._partitions_of(query.topics)
         scope = self._authorizer.scope(requester, Operation.DESCRIBE, ResourceType.TOPIC)
         by_topic: dict[str, TopicSums | None] = {}
+        tiers: dict[str, TierSums] = {}
         async for partition in in_turns(partitions):
             if not partition.leading:
                 continue
@@ -51,13 +52,18 @@ class TopicQueries:
                 records = max(partition.high_watermark - partition.log.log_start_offset, 0)
                 sums.bytes += partition.log.size_bytes
                 sums.records += records
+                in_tiers = tiers.setdefault(name, TierSums())
+                in_tiers.memory += partition.log.tail.size_bytes
+                in_tiers.bucket += sum(
+                    entry.segment.size for entry in self._tiers.segments(partition.topic_id, partition.index)
+                )
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
         groups = {
             name: sorted({topic_name for topic_name, _ in lags})
             for name, lags in self._history.lag_seconds.items()
             if self._may_see(requester, group(name))
         }
-        return NodeActivity(list(filter(None, by_topic.values())), groups)
+        return NodeActivity(list(filter(None, by_topic.values())), groups, tiers)
 
     async def writers(self, requester: Requester, query: OneTopic) -> list[RecentWriter]:
         """Returns clients that have written to a topic by way of this node. Raises `ApiError`."""

@@ -1,6 +1,6 @@
 """Reads the tiered and the local part of partitions.
 
-Uses only Kafka's protocol (KIP-405, KIP-1005), for topics with `remote.storage.enable`.
+Offsets need only Kafka's protocol (KIP-405, KIP-1005). Bytes need Sprawl's HTTP API.
 """
 
 from __future__ import annotations
@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.contract.tiers import TieredOffsets
-from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.contract.topics import ActiveTopic, TopicTiers
+from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import topic_settings
 from sprawl.operations.layout import Placed, layout, leaders
 from sprawl.operations.offsets import EARLIEST, LATEST, known_offsets
@@ -19,6 +20,7 @@ ENABLED: Final = "remote.storage.enable"
 EARLIEST_LOCAL: Final = -4
 LATEST_TIERED: Final = -5
 """ListOffsets' numbers."""
+_PAGE: Final = 1000
 
 
 async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None = None) -> list[TieredOffsets]:
@@ -46,3 +48,14 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
             )
         )
     return rows
+
+
+async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
+    """Lists the bytes of all topics but internal ones, by tier. Raises `ClusterRefusedError`."""
+    rows: list[TopicTiers] = []
+    while True:
+        path = f"/v1/topic-activity?only=own&first={len(rows)}&limit={_PAGE}"
+        page = await cluster.http("GET", path, answer=list[ActiveTopic])
+        rows += [TopicTiers(topic.name, topic.memory_bytes, topic.bytes, topic.bucket_bytes) for topic in page]
+        if len(page) < _PAGE:
+            return rows

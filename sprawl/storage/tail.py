@@ -207,6 +207,10 @@ class Tail:
         """The first offset held; None if nothing is."""
         return max(self._pieces[0].base_offset, self._forgotten) if self._pieces else None
 
+    @property
+    def size_bytes(self) -> int:
+        return sum([piece.size for piece in self._pieces])
+
     def append(self, base_offset: int, next_offset: int, timestamp: int, batch: memoryview) -> None:
         """Keeps a batch whose newest record has this timestamp. `batch` may change from now on if it is small."""
         size = len(batch)

@@ -88,6 +88,7 @@ BEFORE = {
     ],
     ("docs/admin.md", "sprawl-admin group describe"): [_BILLING],
     ("docs/balancer.md", ""): ["sprawl start --http 127.0.0.1:9644"],
+    ("docs/hotspots.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/cluster.md", "sprawl-admin"): [_CLUSTER, "sprawl-admin topic create orders --replicas 2"],
     ("docs/inside/forecast.md", ""): ["sprawl start --http 127.0.0.1:9644"],
     ("docs/how-to/diskless.md", ""): [

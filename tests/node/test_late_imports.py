@@ -55,7 +55,7 @@ async def test_the_forecasts_of_a_new_controller(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr("sprawl.intelligence.load_monitor._PAUSE", 0)
     monitor = object.__new__(LoadMonitor)
     monitor._quorum = leading_quorum()
-    monitor._traffic = SimpleNamespace(lasts=True)  # type: ignore[assignment]
+    monitor.traffic = SimpleNamespace(lasts=True)  # type: ignore[assignment]
     monitor._runtime = SimpleNamespace(in_thread=thread_for("sprawl.intelligence.forecast_service"))  # type: ignore[assignment]
     with pytest.raises(ImportedError):
         await monitor._forecast()

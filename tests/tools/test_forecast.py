@@ -217,7 +217,7 @@ def test_hotspot_recall_is_high_for_right_forecast_and_low_for_current_load() ->
     for start in range(20, 1150, 25):
         load[rng.integers(9, 45), start : start + 12] *= 3
     came = np.stack([np.roll(load, -horizon, axis=1) for horizon in GRID.horizons])
-    seeing, blind = hotspots.judge(load, came, GRID), hotspots.judge(load, np.stack([load] * 3), GRID)
+    seeing, blind = (hotspots.judge(load, said, said, GRID) for said in (came, np.stack([load] * 3)))
     assert seeing is not None
     assert blind is not None
     assert seeing.events > 20

@@ -20,12 +20,24 @@ from msgspec import structs, to_builtins
 
 from sprawl import __version__
 from sprawl.console.pages import console_pages
+from sprawl.contract.balancer import BalancerState
 from sprawl.contract.diagnosis import Level
+from sprawl.contract.hotspots import (
+    ClusterHotspots,
+    Hotspot,
+    HotspotReason,
+    HotspotRecord,
+    HotspotSource,
+    LoadCourse,
+    LoadMeasure,
+    LoadRise,
+)
 from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.contract.link_findings import FindingKind, LinkFinding
 from sprawl.contract.loads import NodeLoad
 from sprawl.contract.topics import TopicSummary
 from sprawl.contract.verdicts import Verdict, VerdictKind
+from sprawl.intelligence import hotspot_texts
 from sprawl.operations.links import summary, with_progress
 from sprawl.operations.loads import load_row
 from sprawl.reporting.http import HttpPage, HttpRequest, StatusServer, serve_to_all
@@ -137,6 +149,10 @@ class PretendedCluster:
             "/v1/balancer": self._balancer,
             "/v1/balancer/history": lambda limit=50: self._balancer()["plan"]["moves"],
             "/v1/forecast": self._forecast,
+            "/v1/hotspots": self._hotspots,
+            "/v1/gossip": lambda: [
+                {"time": self.now - 7_200_000, "node": 5, "finding": "joined", "seen_by": [2, 1, 3, 4], "life": "1"}
+            ],
             "/v1/links": lambda: [msgspec.to_builtins(summary(LINK))],
             "/v1/links/{name}": lambda name: json.loads(
                 msgspec.json.encode(with_progress(LINK, LINKED, (), [LINK_FINDING]))
@@ -272,6 +288,8 @@ class PretendedCluster:
             {
                 **each,
                 "bytes": 38_000_000 * (at % 23 + 1),
+                "memory_bytes": round(2e7 / (at + 1)),
+                "bucket_bytes": 910_000_000 * (at % 23 + 1) * bool({"tiered", "diskless"} & set(each["marks"])),
                 "records": 64_000 * (at % 23 + 1) * each["partitions"],
                 "newest": self.now - at * at * 1000,
                 "bytes_in": round(2e6 / (at + 1), 1),
@@ -515,6 +533,26 @@ class PretendedCluster:
             }
             for user, used, waited in (("loader", 1.3e6, 340.0), ("shop", 4.1e5, 0.0))
         ]
+
+    def _hotspots(self) -> Any:
+        at = self.now // 300_000 * 300_000
+        actual = [round(2e6 * (1 + 0.12 * math.sin(step / 4) + 0.05 * math.sin(step * 2.1))) for step in range(36)]
+        said = [round(2e6 * (1 + 0.11 * math.sin(step / 4))) for step in range(36)]
+        course = LoadCourse(
+            LoadMeasure.BYTES,
+            HotspotSource.TRAINED,
+            [at + step * 300_000 for step in (*range(-36, 1), 2, 5)],
+            [*actual, None, None, None],
+            [*said, None, None, None],
+            [*[None] * 35, actual[-1], 2.3e6, 8.4e6, 9.1e6],
+            [*[None] * 35, actual[-1], 2.7e6, 9.8e6, 11.2e6],
+        )
+        rise = LoadRise(at=self.now + 600_000, chance=0.85, reason=HotspotReason.YESTERDAY, usual=2e6, peak=9.1e6)
+        balancer = msgspec.convert(self._balancer(), BalancerState)
+        proposal = hotspot_texts.proposal("clicks.placed-3", 1, 0.91, balancer, [], self.now)
+        text = f"{hotspot_texts.hotspot_line('clicks.placed-3', course, rise, self.now)}; {proposal}"
+        hotspot = Hotspot("clicks.placed", 3, course, rise, 1, 0.91, proposal, text)
+        return to_builtins(ClusterHotspots(text, at, [hotspot], None, HotspotRecord(at - 86_400_000, 7, 5, 4, 1)))
 
     def _forecast(self, limit: str = "20") -> Any:
         return {

@@ -137,7 +137,7 @@ def hold(
         restless_ratio=_ratio(ours.overload_minutes, tallies[RESTLESS].overload_minutes),
         interval=_interval(daily[PREDICTIVE], daily[REACTIVE], seed),
         bytes_ratio=_ratio(ours.copied, theirs.copied),
-        hotspots=judge_hotspots(load.load, load.expected[PREDICTIVE][1], grid),
+        hotspots=judge_hotspots(load.load, *load.expected[PREDICTIVE], grid),
         daily=daily,
     )
 

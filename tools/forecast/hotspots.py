@@ -1,24 +1,28 @@
-"""Evaluates alarms for *new* hotspots.
+"""Evaluates the node's warnings of hotspots (`sprawl.intelligence.forecast.hotspots`) on a trace.
 
-A hotspot is one of the ten partitions with the most load (a fifth of them if there are fewer than fifty). It is new
-if it was none in the hour before, has a quarter more load than its mean of that hour, and stays for a quarter of an
-hour. An alarm is raised if the .9 quantile of the forecast puts another partition among the first ten. A new hotspot
-is recalled if an alarm was raised between 30 and 5 minutes before it. An alarm, the first of an hour, is precise if
-the partition becomes such a hotspot within 45 minutes. The margin beyond the tenth place is tuned on the first third
-of the test, and the rest is evaluated.
+Recall counts the hotspots that matter most: new and lasting ones. A hotspot is new if the partition was not among the
+busiest in the hour before, and lasts if it stays there for a quarter of an hour. It is recalled if there was a warning
+between 30 and 5 minutes before it. A warning, the first of an hour, is precise if the partition becomes a hotspot
+within 45 minutes. The first third of the trace is left out, as in the replay. The node's own record is stricter,
+because it counts each short hotspot.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Final
 
 import numpy as np
 
+from sprawl.contract.hotspots import HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
-
-_RISE: Final = 1.25
-_BEYOND: Final = (0.6, 0.7, 0.8, 0.9, 1.0, 1.1, 1.2, 1.35, 1.5, 1.75, 2.0)
+from sprawl.intelligence.forecast.hotspots import (
+    WARNING_CHANCE,
+    WarningLedger,
+    busiest,
+    chance_soon,
+    chances,
+    hot_now,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,51 +32,47 @@ class Hotspots:
     alarms: int
     recall: float
     precision: float
+    record: HotspotRecord
+    """The counts that a node would show."""
 
 
-def judge(load: Array, expected: Array, grid: Grid) -> Hotspots | None:
-    """`load` `[partition, step]`; `expected` `[horizon, partition, step]`, made at the step."""
+def judge(load: Array, median: Array, upper: Array, grid: Grid) -> Hotspots | None:
+    """`load` is `[partition, step]`. The forecasts are `[horizon, partition, step]`, made at the step."""
     partitions, steps = load.shape
     if partitions < 10 or steps < 2 * grid.day:
         return None
-    top = min(10, partitions // 5)
-    edge = np.sort(load, axis=0)[-top]
-    hot = load >= edge
-    hour, quarter = grid.hour, max(1, grid.hour // 4)
-    before = _trailing_mean(load, hour)
-    risen = load >= _RISE * before
-    events = hot & risen & ~_within_past(hot, hour)
-    for later in range(1, quarter):
-        events[:, : steps - later] &= hot[:, later:]
-        events[:, steps - later :] = False
-    expected_edge = np.sort(expected, axis=1)[:, -top]
-    strength = np.max(expected / np.maximum(expected_edge[:, None], 1e-9), axis=0)
-    strength = np.where(hot | (np.max(expected, axis=0) < _RISE * load), 0.0, strength)
-    third = steps // 3
-    tuned = max(_BEYOND, key=lambda beyond: _f1(*_count(strength, beyond, events, hot, risen, grid, slice(0, third))))
-    found, there, right, raised = _count(strength, tuned, events, hot, risen, grid, slice(third, steps))
-    return Hotspots(top, there, raised, found / max(there, 1), right / max(raised, 1))
-
-
-def _count(
-    strength: Array, beyond: float, events: Mask, hot: Mask, risen: Mask, grid: Grid, part: slice
-) -> tuple[int, int, int, int]:
-    """Recalled events, events, right alarms, alarms."""
-    alarms = strength >= beyond
-    recalled = events & _within_past(alarms, max(1, grid.hour // 2))
-    first = alarms & ~_within_past(alarms, grid.hour)
-    soon = _within_future(hot & risen, max(1, 3 * grid.hour // 4))
-    return (
-        int(recalled[:, part].sum()),
-        int(events[:, part].sum()),
-        int((first & soon)[:, part].sum()),
-        int(first[:, part].sum()),
+    first, hour, step_ms = steps // 3, grid.hour, grid.step_seconds * 1000
+    hot = np.zeros(load.shape, dtype=np.bool_)
+    warned = hot.copy()
+    ledger = WarningLedger(first * step_ms)
+    for step in range(first - hour, steps):
+        past = load[:, step - hour : step + 1]
+        hot[:, step] = hot_now(past, grid)
+        chance = chance_soon(chances(past, median[..., step], upper[..., step], grid))
+        warned[:, step] = ~hot[:, step] & (chance >= WARNING_CHANCE)
+        if step >= first:
+            ledger.step(step * step_ms, set(np.flatnonzero(hot[:, step])), set(np.flatnonzero(warned[:, step])))
+    top = busiest(partitions)
+    events = (hot & _new_and_lasting(load >= np.sort(load, axis=0)[-top], grid))[:, first:]
+    recalled = events & _within_past(warned, max(1, hour // 2))[:, first:]
+    alarms = (warned & ~_within_past(warned, hour))[:, first:]
+    precise = alarms & _within_future(hot, max(1, 3 * hour // 4))[:, first:]
+    return Hotspots(
+        top,
+        int(events.sum()),
+        int(alarms.sum()),
+        float(recalled.sum() / max(events.sum(), 1)),
+        float(precise.sum() / max(alarms.sum(), 1)),
+        ledger.record,
     )
 
 
-def _f1(found: int, there: int, right: int, raised: int) -> float:
-    recall, precision = found / max(there, 1), right / max(raised, 1)
-    return 2 * recall * precision / max(recall + precision, 1e-9)
+def _new_and_lasting(is_busiest: Mask, grid: Grid) -> Mask:
+    events = is_busiest & ~_within_past(is_busiest, grid.hour)
+    for later in range(1, max(1, grid.hour // 4)):
+        events[:, :-later] &= is_busiest[:, later:]
+        events[:, -later:] = False
+    return events
 
 
 def _within_past(what: Mask, steps: int) -> Mask:
@@ -83,9 +83,3 @@ def _within_past(what: Mask, steps: int) -> Mask:
 
 def _within_future(what: Mask, steps: int) -> Mask:
     return _within_past(what[:, ::-1], steps)[:, ::-1]
-
-
-def _trailing_mean(load: Array, steps: int) -> Array:
-    """Returns the mean of the preceding steps, without the step itself."""
-    sums = np.cumsum(np.pad(load, ((0, 0), (steps + 1, 0)), mode="edge"), axis=1)
-    return np.asarray((sums[:, steps:-1] - sums[:, : -steps - 1]) / steps)

@@ -163,7 +163,8 @@ def _contest(contest: Contest, console: Console) -> None:
     if spots is not None:
         console.print(
             f"new hotspots (top {spots.top}): recall {spots.recall:.2f} of {spots.events}, "
-            f"precision {spots.precision:.2f} of {spots.alarms} alarms",
+            f"precision {spots.precision:.2f} of {spots.alarms} alarms; a node's record: "
+            f"{spots.record.foreseen} foreseen, {spots.record.missed} missed, {spots.record.false} false",
             highlight=False,
         )
 
@@ -203,6 +204,7 @@ def _replay(contest: Contest | None) -> dict[str, Any]:
             "recall": _number(spots.recall),
             "alarms": spots.alarms,
             "precision": _number(spots.precision),
+            "record": {"foreseen": spots.record.foreseen, "missed": spots.record.missed, "false": spots.record.false},
         },
     }
 

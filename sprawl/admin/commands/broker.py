@@ -22,9 +22,11 @@ from sprawl.admin.options import (
     shown_again,
 )
 from sprawl.admin.output import Cells, all_cells
-from sprawl.admin.session import Session, run
+from sprawl.admin.session import Session, ask, run
 from sprawl.admin.target import Target
+from sprawl.admin.times import utc
 from sprawl.contract.brokers import ListedBroker
+from sprawl.contract.gossip import GossipFinding
 from sprawl.contract.loads import ClientLoadRow, LoadRow
 from sprawl.operations.brokers import describe_broker, drain, last_copies, resume, unregister
 from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
@@ -53,6 +55,19 @@ def broker_list(where: Target, output: OutputOption = None, watch: Watch = None)
         return brokers
 
     listed(where, rows, output, watch, columns=lambda row: {"id": row.id, "machine": row.machine, **all_cells(row)})
+
+
+@app.command("gossip")
+def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
+    """List the latest findings of gossip: brokers that joined, were suspected, died or left.
+
+    Example: `sprawl-admin broker gossip`
+    """
+    show_rows(
+        ask(where, "GET", "/v1/gossip", answer=list[GossipFinding]),
+        output,
+        columns=lambda row: {"time": utc(row.time), "node": row.node, "finding": row.finding, "seen by": row.seen_by},
+    )
 
 
 @app.command("load")

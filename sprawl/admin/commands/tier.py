@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from sprawl.admin.options import OutputOption, Watch, Yes, byte_progress, listed, show, show_rows
+from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, byte_progress, listed, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.contract.tiers import BucketSummary, TierFinding
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
-from sprawl.operations.tiered import list_tiered
+from sprawl.operations.tiered import list_tiered, topic_tiers
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -34,6 +34,15 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
     Example: `sprawl-admin tier list`
     """
     listed(where, list_tiered, output, watch)
+
+
+@app.command("usage")
+def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = None) -> None:
+    """List each topic's bytes in memory, on disk and in the bucket, without the copies of followers.
+
+    Example: `sprawl-admin tier usage`
+    """
+    listed(where, topic_tiers, output, watch)
 
 
 @app.command("verify")

@@ -17,7 +17,7 @@ from sprawl.extras import install_advice
 from sprawl.operations.errors import USAGE
 from sprawl.runtime import collector
 
-MORE: Final = ("sql", "apply")
+MORE: Final = ("sql", "apply", "hotspots")
 """Modules with further commands that have no verb."""
 _WEB: Final = "--web"
 

@@ -15,12 +15,14 @@ from contextlib import suppress
 from typing import Final, Generic, TypeVar
 
 from sprawl.admin.session import Session
+from sprawl.contract.hotspots import ClusterHotspots
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.doctor.examination import facts_of
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.group_lags import GroupLagSummary, known_verdicts, lags_of, read_by_groups
 from sprawl.operations.groups import marker_ends
+from sprawl.operations.hotspots import HOTSPOTS_ROUTE
 from sprawl.operations.layout import Placed, layout, leaders
 from sprawl.operations.listings import active_brokers
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, known_offsets
@@ -108,6 +110,7 @@ class Survey:
         """Facts for the doctor."""
         self.silent: Kept[list[int]] = Kept(_ask_silent, young=4.0, first=[])
         """Brokers that do not answer, but are not fenced yet."""
+        self.hotspots: Kept[ClusterHotspots] = Kept(_ask_hotspots, young=5.0, first=ClusterHotspots("asking"))
         self._all = (self.layout, self.ends, self.begins, self.groups, self.verdicts, self.facts, self.silent)
 
     async def prepare(self, session: Session) -> None:
@@ -147,6 +150,14 @@ class Survey:
 
 async def _ask_silent(session: Session) -> list[int]:
     return await session.silent(await active_brokers(session))
+
+
+async def _ask_hotspots(session: Session) -> ClusterHotspots:
+    """Returns the reason in place of hotspots if a node refuses or does not answer."""
+    try:
+        return await session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
+    except ClusterRefusedError as problem:
+        return ClusterHotspots(f"unknown: {problem}")
 
 
 KEPT: Final = 120

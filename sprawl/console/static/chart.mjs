@@ -44,6 +44,9 @@ function options(width, series, format, last, fractions) {
     cursor: { y: false, points: { size: 7 } },
     legend: { live: true },
     scales: { y: { range } },
+    bands: series.flatMap((each, index) =>
+      each.above ? [{ series: [index + 1, series.findIndex((lower) => lower.label === each.above) + 1], fill: `${colour(each.colour)}33` }] : [],
+    ),
     axes: [
       { ...axis, grid: { show: false }, size: 30, space: 70, values: (_, marks) => marks.map((at) => mark(at, marks[1] - marks[0])) },
       { ...axis, size: widthOf, splits: () => marksOfValues, values: (_, marks) => marks.map((value) => format(value)) },
@@ -92,8 +95,9 @@ function EventLegend({ events }) {
 }
 
 /**
- * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash, sparse}. A sparse line
- * goes on across missing values. `last` names the time of the last values, which are shown unless the pointer is at others.
+ * `times` in milliseconds; `series`: {label, colour (a CSS variable), values, fill, dash, sparse, above}. A sparse line
+ * goes on across missing values. A band fills the space down to the line whose label is `above`.
+ * `last` names the time of the last values, which are shown unless the pointer is at others.
  * `fractions`: `format` shows parts of 1. `events`: {at, label, sign, colour}, which are marked at their times.
  */
 export function Chart({ label, times, series, format, last = "now", fractions = false, events = [] }) {

@@ -12,13 +12,24 @@ from typing import Final
 
 import numpy as np
 
+from sprawl.contract.hotspots import LoadMeasure
 from sprawl.intelligence.forecast import messages, shipped
 from sprawl.intelligence.forecast.baselines import BaselineKind
+from sprawl.intelligence.forecast.courses import SHOWN_STEPS, PartitionCourses, most_urgent
 from sprawl.intelligence.forecast.features import names
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers
+from sprawl.intelligence.forecast.hotspots import MOST_HOT, WarningLedger
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.learning import TrainingRun
-from sprawl.intelligence.forecast.messages import Begin, Expectation, Foresee, Learn, Take
+from sprawl.intelligence.forecast.messages import (
+    Begin,
+    Expectation,
+    Foresee,
+    HotspotFindings,
+    Learn,
+    NotedPartition,
+    Take,
+)
 from sprawl.intelligence.forecast.online import Online
 from sprawl.intelligence.forecast.trees import Trees, TreesUnavailableError, load_library
 from sprawl.intelligence.load.report import MINUTE_MS, LoadReport, parse
@@ -35,9 +46,10 @@ _AHEAD: Final = 2
 """Minutes that a node's clock may be ahead."""
 _LATE_STEPS: Final = 3
 """A report that is older than this is no delayed report, but history that a formerly single node hands over."""
-_BYTES: Final = slice(0, 2)
-_BATCHES: Final = slice(2, 4)
-"""Measures: the rows of `LoadReport.load` for in and out."""
+_BYTES: Final = LoadMeasure.BYTES
+_BATCHES: Final = LoadMeasure.BATCHES
+_LOAD_ROWS: Final = {_BYTES: slice(0, 2), _BATCHES: slice(2, 4)}
+"""The rows of `LoadReport.load` for in and out."""
 
 
 class Forecaster:
@@ -50,6 +62,7 @@ class Forecaster:
         self._batches = MeasureForecaster(self._grid, _FEWEST, _BATCHES)
         self._trees: Trees | None = None
         self._lesson: TrainingRun | None = None
+        self._ledger: WarningLedger | None = None
 
     def __call__(self, message: bytes) -> bytes:
         match messages.question(message):
@@ -96,7 +109,16 @@ class Forecaster:
             self._lesson = None
         expected = self._bytes.foresee(last, self._trees)
         batches = self._batches.foresee(last, self._trees)
-        return messages.NOTHING if expected is None else messages.pack_expectation(replace(expected, batches=batches))
+        if expected is None:
+            return messages.NOTHING
+        return messages.pack_expectation(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
+
+    def _findings(self, at_ms: int) -> HotspotFindings:
+        urgent = most_urgent([*self._bytes.noted, *self._batches.noted])
+        hot = {partition.key for partition in urgent if partition.rise and partition.rise.chance is None}
+        self._ledger = self._ledger or WarningLedger(at_ms)
+        self._ledger.step(at_ms, hot, {partition.key for partition in urgent[:MOST_HOT]})
+        return HotspotFindings(self._bytes.noted[0], urgent[:MOST_HOT], self._ledger.record)
 
     def _learn(self) -> messages.Lesson:
         """Continues to learn. The present, incomplete step is not used."""
@@ -128,8 +150,11 @@ class Forecaster:
 class MeasureForecaster:
     """Forecasts one measure of all partitions from its history."""
 
-    def __init__(self, grid: Grid, most: int, measure: slice) -> None:
+    def __init__(self, grid: Grid, most: int, measure: LoadMeasure) -> None:
         self._grid = grid
+        self._courses = PartitionCourses(grid, measure)
+        self.noted: list[NotedPartition] = []
+        """`PartitionCourses.noted` for the latest forecast."""
         self.history = History(grid, most, measure)
         self.shipped: Trees | None = None
         self.online: Online | None = None
@@ -172,10 +197,11 @@ class MeasureForecaster:
     def _expectation(self, online: Online, forecast: LoadForecast, at_ms: int) -> Expectation | None:
         rows = np.flatnonzero(online.known()[: len(self.history.keys)])
         if not rows.size:
+            self.noted = []
             return None
         median = forecast.median[:, rows]
         learnt = np.where(forecast.source[:, rows] != ForecastSource.BASELINE, median, 0.0).sum()
-        return Expectation(
+        expected = Expectation(
             at_ms,
             tuple(self.history.keys[row] for row in rows),
             median,
@@ -183,6 +209,9 @@ class MeasureForecaster:
             "model" if learnt > median.sum() / 2 else "baseline",
             {whose.name.lower(): part for whose, part in online.errors().items()},
         )
+        actual = self.history.values(range(self.looked_at + 1 - SHOWN_STEPS, self.looked_at + 1))
+        self.noted = self._courses.noted(expected, forecast.source[:, rows], online.week()[rows], actual[rows])
+        return expected
 
 
 class History:
@@ -194,9 +223,9 @@ class History:
     `generation` changes. Then there are more rows, or the partitions with the least traffic were dropped for others.
     """
 
-    def __init__(self, grid: Grid, most: int, measure: slice = _BYTES) -> None:
+    def __init__(self, grid: Grid, most: int, measure: LoadMeasure = _BYTES) -> None:
         """`most` is the limit of rows."""
-        self._measure = measure
+        self._measure = _LOAD_ROWS[measure]
         self._grid = grid
         self._most = most
         self._minutes = grid.step_seconds // 60

@@ -13,8 +13,10 @@ from dataclasses import asdict, dataclass, field
 from typing import Any, Final
 from uuid import UUID
 
+import msgspec
 import numpy as np
 
+from sprawl.contract.hotspots import HotspotRecord, LoadCourse, LoadRise
 from sprawl.intelligence.forecast.grid import Array
 from sprawl.metadata.image import TopicIdPartition
 
@@ -55,6 +57,21 @@ class Lesson:
 
 
 @dataclass(frozen=True, slots=True)
+class NotedPartition:
+    key: TopicIdPartition
+    course: LoadCourse
+    rise: LoadRise | None
+
+
+@dataclass(frozen=True, slots=True)
+class HotspotFindings:
+    busiest: NotedPartition
+    hotspots: list[NotedPartition]
+    """The most urgent first."""
+    record: HotspotRecord
+
+
+@dataclass(frozen=True, slots=True)
 class Expectation:
     at_ms: int
     """End of the last step that the forecast uses."""
@@ -68,6 +85,8 @@ class Expectation:
     """Recent errors of the `followed` forecasts, the `model` and the best `baseline`, as parts of the actual load."""
     batches: Expectation | None = None
     """The same for batches in and reads out, per second."""
+    findings: HotspotFindings | None = None
+    """Hotspots by bytes and by batches. None in `batches`."""
 
 
 def pack(message: Question | Lesson) -> bytes:
@@ -108,7 +127,8 @@ def pack_expectation(fields: Expectation) -> bytes:
         upper=fields.upper,
     )
     body = arrays.getvalue()
-    line = _line({"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors, "size": len(body)})
+    head = {"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors, "size": len(body)}
+    line = _line({**head, "findings": msgspec.to_builtins(fields.findings)})
     return line + body + (NOTHING if fields.batches is None else pack_expectation(fields.batches))
 
 
@@ -122,9 +142,9 @@ def expectation(data: bytes) -> Expectation | None:
         ids = arrays["topics"].tobytes()
         topics = (UUID(bytes=ids[at : at + 16]) for at in range(0, len(ids), 16))
         partitions = tuple(zip(topics, arrays["partitions"].tolist(), strict=True))
-        return Expectation(
-            fields["at_ms"], partitions, arrays["median"], arrays["upper"], fields["by"], fields["errors"], batches
-        )
+        median, upper = arrays["median"], arrays["upper"]
+    findings = fields["findings"] and msgspec.convert(fields["findings"], HotspotFindings)
+    return Expectation(fields["at_ms"], partitions, median, upper, fields["by"], fields["errors"], batches, findings)
 
 
 NOTHING: Final = b"{}\n"

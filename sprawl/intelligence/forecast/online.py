@@ -99,6 +99,10 @@ class Online:
         steps = self._grid.hour if self._shipped is None else shipped.LEAST_STEPS
         return usable(self._rings.window(steps)) & ~self._rings.silent(self._grid.hour * 2)
 
+    def week(self) -> Array:
+        """Returns `[series, step]`, with gaps filled."""
+        return self._rings.window()
+
     def errors(self) -> dict[Whose, float]:
         """Returns recent errors 15 minutes ahead, as parts of the actual load, for the sources where they are known."""
         return {whose: float(self._missed[whose] / self._came[whose]) for whose in Whose if self._came[whose] > 0}

@@ -14,11 +14,13 @@ from sprawl.admin.tui.view import ClusterAccess, Note, OneRowView, Plot, View, V
 from sprawl.admin.tui.views.partitions import PartitionsView
 from sprawl.contract.alerts import Alert
 from sprawl.contract.diagnosis import Finding, Level
+from sprawl.contract.hotspots import ClusterHotspots
 from sprawl.operations.doctor.checks import diagnose
 from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.doctor.kinds import brokers_named
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import events
+from sprawl.operations.hotspots import record_text
 from sprawl.operations.layout import Placed, leaders
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.quorum import describe_quorum
@@ -37,12 +39,13 @@ class PulseView(View):
 
     async def look(self, access: ClusterAccess) -> ViewContent:
         rates = access.survey.rates
-        placed, _, (controller, brokers), silent, alerts = await asyncio.gather(
+        placed, _, (controller, brokers), silent, alerts, hotspots = await asyncio.gather(
             access.layout(),
             access.ends(),
             registered_brokers(access.session),
             access.survey.silent.get(access.session),
             _alerts(access),
+            access.survey.hotspots.get(access.session),
         )
         internal = {place.topic for place in placed if place.internal}
         whole = rates.whole(without=internal)
@@ -52,7 +55,7 @@ class PulseView(View):
         for part, rate in rates.hottest(_HOTTEST, without=internal):
             name, share = f"{part[0]}-{part[1]}", f"{100 * rate / now:.0f} %"
             rows.append(Row(name, (name, str(led_by.get(part, "-")), rate, share, spark(rates.of(part), 30))))
-        notes = (health_note(placed, controller, brokers, silent), alerts)
+        notes = (health_note(placed, controller, brokers, silent), alerts, *hotspot_notes(hotspots))
         title = (
             f"records a second: {now:,.0f} now, {max(whole):,.0f} at most" if whole else "records a second: measuring"
         )
@@ -93,6 +96,17 @@ def health_note(
     if not faults:
         return Note("health", f"all in sync; {told}", Tone.GOOD)
     return Note("health", f"{', '.join(faults)}; {told}. :doctor has the next step", tone)
+
+
+def hotspot_notes(answer: ClusterHotspots) -> list[Note]:
+    tone = Tone.WARNING if answer.hotspots else Tone.FAINT if answer.at is None else Tone.PLAIN
+    more = f" ({len(answer.hotspots) - 1} more: `sprawl-admin hotspots`)" if len(answer.hotspots) > 1 else ""
+    notes = [Note("hotspot", answer.summary + more, tone)]
+    if answer.record is not None:
+        notes.append(Note("record", record_text(answer.record), Tone.FAINT))
+    if answer.note:
+        notes.append(Note("note", answer.note))
+    return notes
 
 
 async def _alerts(access: ClusterAccess) -> Note:

@@ -8,6 +8,7 @@ import { count, duration, plural, rate } from "../text.mjs";
 import { FIRING, audible, toldOf } from "./alerts.mjs";
 import { BrokerTable } from "./brokers.mjs";
 import { Findings, urgent, useIncidents } from "./findings.mjs";
+import { Gossip, Hotspots } from "./hotspots.mjs";
 import { Load } from "./load.mjs";
 
 /** Returns [tone, headline, advice], the worst first. `brokers` and `alerts` are undefined until the node has answered. */
@@ -108,8 +109,10 @@ export function Overview() {
           <//>`;
       }}
     <//>
+    <${Hotspots} />
     <${TrafficChart} />
     <${Panel} title="Brokers"><${Loaded} live=${brokers} what="brokers">${(rows) => html`<${BrokerTable} rows=${rows} />`}<//><//>
+    <${Gossip} />
     <${Backup} />
     <${Load} />`;
 }

@@ -45,7 +45,9 @@ const COLUMNS = [
   { title: "Health", sort: "health", down: true, of: (row) => html`<${Health} topic=${row} />` },
   { title: "Partitions", sort: "partitions", kind: "number wide", of: (row) => count(row.partitions) },
   { title: "Records", sort: "records", kind: "number", of: (row) => count(row.records) },
-  { title: "Size", sort: "bytes", kind: "number wide", of: (row) => bytes(row.bytes) },
+  { title: "Memory", sort: "memory_bytes", kind: "number wide", of: (row) => bytes(row.memory_bytes) },
+  { title: "Disk", sort: "bytes", kind: "number wide", of: (row) => bytes(row.bytes) },
+  { title: "Bucket", sort: "bucket_bytes", kind: "number wide", of: (row) => bytes(row.bucket_bytes) },
   { title: "Produced", sort: "bytes_in", kind: "number wide", of: (row) => rate(row.bytes_in) },
   { title: "Last record", sort: "newest", down: true, kind: "wide", of: (row) => html`<span title=${time(row.newest)}>${ago(row.newest)}</span>` },
   {

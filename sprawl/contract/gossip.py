@@ -1,0 +1,20 @@
+"""What gossip has found out about the nodes."""
+
+from __future__ import annotations
+
+from typing import Annotated, Final
+
+from msgspec import Struct
+
+from sprawl.contract.calls import NodeCall, NoQuery
+
+
+class GossipFinding(Struct):
+    time: Annotated[int, "When the first node noticed it, in milliseconds since 1970."]
+    node: Annotated[int, "The node that the finding is about."]
+    finding: Annotated[str, "`joined`, `suspected`, `cleared`, `died`, `left`, `changed` or `conflict`."]
+    seen_by: Annotated[list[int], "The nodes that have noticed it, the first one first."]
+    life: Annotated[str, "Tells the runs of the node apart, and its answers to suspicions."]
+
+
+GOSSIP_FINDINGS: Final = NodeCall[NoQuery, list[GossipFinding]]("gossip-findings")

@@ -1,0 +1,132 @@
+"""Defines a hotspot, computes its chance from a forecast, and keeps the record of warnings.
+
+A partition is a hotspot in a step if it is among the busiest, and has a quarter more load than its mean of the hour
+before. The busiest are a fifth of the partitions, at least one and at most ten. `tools.forecast` measures the same
+rules on traces.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Set
+from typing import Final
+
+import numpy as np
+
+from sprawl.contract.hotspots import HotspotReason, HotspotRecord
+from sprawl.intelligence.forecast.grid import Array, Grid, Mask
+
+RISE: Final = 1.25
+MOST_HOT: Final = 10
+WARNING_CHANCE: Final = 0.45
+"""Chance from which a partition gets a warning. On real traces, more than half of these warnings come true."""
+_SUREST: Final = 0.9
+"""Limit of a chance. On real traces, even the clearest warnings fail at least one time in ten."""
+_TAIL: Final = float(np.log(5))
+"""Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
+_STEPS_A_HORIZON: Final = 2
+"""Three horizons stand for the six steps of half an hour."""
+_RISING: Final = 1.05
+_EXPECTED_RISE: Final = 1.1
+_WARNING_MS: Final = 45 * 60_000
+_SAME_HOTSPOT_MS: Final = 15 * 60_000
+"""A partition that is hot again within this time continues its hotspot."""
+
+
+def busiest(partitions: int) -> int:
+    return min(MOST_HOT, max(1, partitions // 5))
+
+
+def hot_now(past: Array, grid: Grid, least: float = 0.0) -> Mask:
+    """Returns the rows that are hotspots in the last step.
+
+    `past` is `[row, step]` with more than an hour of steps, NaN before a series began. Load below `least` is never hot.
+    """
+    now = past[:, -1]
+    return np.asarray(now >= np.maximum(np.maximum(_edge(now), least), RISE * usual(past[:, :-1], grid)))
+
+
+def chances(past: Array, median: Array, upper: Array, grid: Grid, least: float = 0.0) -> Array:
+    """Returns `[horizon, row]`: the probability of a hotspot in the step at each horizon.
+
+    The mean of the hour before that step includes the expected load until then. A horizon at which the median does not
+    rise gets 0, because wide bounds alone, as in a young cluster, tell nothing about one partition.
+    """
+    steps = np.arange(1, grid.horizons[-1] + 1)
+    weights = np.array([np.interp(steps, grid.horizons, one) for one in np.eye(len(grid.horizons))])
+    hour = past[:, -grid.hour :]
+    course = np.hstack([np.where(np.isnan(hour), usual(past, grid)[:, None], hour), median.T @ weights])
+    before = np.stack([course[:, horizon - 1 : horizon - 1 + grid.hour].mean(axis=1) for horizon in grid.horizons])
+    needed = np.maximum(np.maximum(np.stack([_edge(loads) for loads in median]), least), RISE * before)
+    deviations = (median - needed) * _TAIL / np.maximum(upper - median, 1e-9)
+    tail = 0.5 * np.exp(-np.abs(deviations))
+    is_expected = median >= _EXPECTED_RISE * before
+    return np.asarray(np.where(deviations > 0, 1 - tail, tail) * is_expected)
+
+
+def chance_soon(by_horizon: Array) -> Array:
+    """Returns `[row]`: the probability of a hotspot within half an hour."""
+    return np.asarray(np.minimum(1 - ((1 - by_horizon) ** _STEPS_A_HORIZON).prod(axis=0), _SUREST))
+
+
+def usual(past: Array, grid: Grid) -> Array:
+    """Returns each row's mean of the last hour, as far as it is known. Each row needs one known step."""
+    return np.asarray(np.nanmean(past[:, -grid.hour :], axis=1))
+
+
+def onset(week: Array, by_horizon: Array, grid: Grid) -> tuple[int, HotspotReason]:
+    """Returns the number of steps until a partition gets hot, and what in its `week` supports that.
+
+    The forecast has no values between its horizons. An earlier rise at the same time gives the exact step.
+    """
+    number = int(np.argmax(by_horizon >= by_horizon.max() / 2))
+    horizon = grid.horizons[number]
+    first = min(horizon, grid.horizons[number - 1] + 1) if number else 1
+    for reason, lags in (
+        (HotspotReason.HOURLY, (grid.hour, 2 * grid.hour, 3 * grid.hour)),
+        (HotspotReason.YESTERDAY, (grid.day,)),
+        (HotspotReason.LAST_WEEK, (grid.week,)),
+    ):
+        for step in range(first, horizon + 1):
+            if all(_had_risen(week, lag, step, grid) for lag in lags):
+                return step, reason
+    is_rising = week[-1] >= week[-2] and week[-1] >= _RISING * usual(week[None], grid)[0]
+    return horizon, HotspotReason.RISING if is_rising else HotspotReason.UNSTEADY
+
+
+def _had_risen(week: Array, lag: int, step: int, grid: Grid) -> bool:
+    """Returns True if the load rose `step` steps after the time `lag` steps ago; False if that is not known."""
+    then = len(week) - lag
+    return bool(week[then - 1 + step] > RISE * week[then - grid.hour : then].mean())
+
+
+def _edge(loads: Array) -> Array:
+    """Returns the load that each row needs to be among the busiest: that of the last of them without this row."""
+    top = busiest(len(loads))
+    ranked = np.sort(np.append(loads, 0.0))
+    return np.asarray(np.where(loads >= ranked[-top], ranked[-top - 1], ranked[-top]))
+
+
+class WarningLedger:
+    """Counts each hotspot as foreseen or missed, and each warning that no hotspot follows as false."""
+
+    def __init__(self, now_ms: int) -> None:
+        self.record = HotspotRecord(now_ms)
+        self._warned_at: dict[Hashable, int] = {}
+        self._hot_at: dict[Hashable, int] = {}
+
+    def step(self, now_ms: int, hot: Set[Hashable], warned: Set[Hashable]) -> None:
+        """Takes the hotspots of the step that ended at `now_ms`, and the warnings since. A step may be repeated."""
+        record = self.record
+        self._hot_at = {key: at for key, at in self._hot_at.items() if now_ms - at <= _SAME_HOTSPOT_MS}
+        for key in hot:
+            if self._warned_at.pop(key, None) is not None:
+                record.foreseen += 1
+            elif key not in self._hot_at and now_ms > record.since:
+                record.missed += 1
+            self._hot_at[key] = now_ms
+        for key in [key for key, at in self._warned_at.items() if now_ms - at >= _WARNING_MS]:
+            del self._warned_at[key]
+            record.false += 1
+        for key in warned - self._hot_at.keys():
+            self._warned_at.setdefault(key, now_ms)
+        record.open = len(self._warned_at)

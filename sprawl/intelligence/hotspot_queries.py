@@ -1,0 +1,110 @@
+"""Answers the question for hotspots on the active controller: joins the forecast with the balancer's view of it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from sprawl.contract.balancer import RowLimit
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.hotspots import ClusterHotspots, CourseOfPartition, Hotspot
+from sprawl.intelligence import hotspot_texts as texts
+from sprawl.intelligence.balancer.orders import Orders
+from sprawl.intelligence.load_monitor import LoadMonitor
+from sprawl.metadata.image import MetadataImage
+from sprawl.runtime import Runtime
+from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
+
+if TYPE_CHECKING:
+    from sprawl.intelligence.balancer.projection import Outlook
+    from sprawl.intelligence.forecast.messages import HotspotFindings
+
+_MOVES: Final = RowLimit(20)
+
+
+class HotspotQueries:
+    def __init__(
+        self,
+        monitor: LoadMonitor | None,
+        orders: Orders,
+        image: Callable[[], MetadataImage],
+        note: Callable[[], str],
+        runtime: Runtime,
+        authorizer: Authorizer,
+    ) -> None:
+        self._monitor = monitor
+        self._orders = orders
+        self._image = image
+        self._note = note
+        self._runtime = runtime
+        self._authorizer = authorizer
+        self._peaks: tuple[Outlook, MetadataImage, Mapping[int, float]] | None = None
+        """The last result of `expected_peaks`, behind its arguments."""
+
+    async def hotspots(self, requester: Requester, _: NoQuery) -> ClusterHotspots:
+        """Raises `ApiError`, `ClientError`."""
+        check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        monitor = self._monitor
+        if monitor is None:
+            return ClusterHotspots(texts.DISABLED)
+        expected = monitor.latest()
+        if expected is None or expected.findings is None:
+            problem = "" if monitor.forecasting is None else monitor.forecasting.problem
+            return ClusterHotspots(texts.no_forecast(monitor.traffic.busy_minutes, problem), note=self._note())
+        findings = expected.findings
+        hotspots = await self._described(requester, findings, monitor.outlook()) if findings.hotspots else []
+        (topic_id, partition), course = findings.busiest.key, findings.busiest.course
+        topic = self._image().topics_by_id.get(topic_id)
+        return ClusterHotspots(
+            hotspots[0].text if hotspots else texts.calm(course.source),
+            expected.at_ms,
+            hotspots,
+            None if topic is None else CourseOfPartition(topic.name, partition, course),
+            findings.record,
+            self._note(),
+        )
+
+    async def _described(
+        self, requester: Requester, findings: HotspotFindings, outlook: Outlook | None
+    ) -> list[Hotspot]:
+        image, now_ms = self._image(), self._runtime.clock.wall_ms()
+        peaks = {} if outlook is None else await self._expected_peaks(outlook, image)
+        is_alone = len(image.brokers) == 1
+        balancer = None if is_alone else await self._orders.state(requester, NoQuery())
+        made = [] if is_alone else await self._orders.history(requester, _MOVES)
+        hotspots = []
+        for noted in findings.hotspots:
+            partition = image.partition(*noted.key)
+            if partition is None or noted.rise is None:
+                continue
+            topic, leader = image.topics_by_id[noted.key[0]].name, partition.leader
+            name, full = f"{topic}-{partition.index}", peaks.get(leader)
+            proposal = texts.proposal(name, leader, full, balancer, made, now_ms)
+            text = f"{texts.hotspot_line(name, noted.course, noted.rise, now_ms)}; {proposal}"
+            hotspots.append(Hotspot(topic, partition.index, noted.course, noted.rise, leader, full, proposal, text))
+        return hotspots
+
+    async def _expected_peaks(self, outlook: Outlook, image: MetadataImage) -> Mapping[int, float]:
+        if self._peaks is None or self._peaks[0] is not outlook or self._peaks[1] is not image:
+            self._peaks = outlook, image, await self._runtime.in_thread(lambda: expected_peaks(outlook, image))
+        return self._peaks[2]
+
+
+def expected_peaks(outlook: Outlook, image: MetadataImage) -> dict[int, float]:
+    """Returns the highest fullness of each live node, at present or by the forecast's medians, as the balancer sees it.
+
+    Empty if fullness is unknown.
+    """
+    from sprawl.intelligence.balancer.moves import Goal
+    from sprawl.intelligence.balancer.survey import NodeFacts, survey  # with NumPy, as an outlook
+
+    present = survey(image, outlook, {}, lambda broker: NodeFacts(True, str(broker.id), 1, 0, str(broker.id)))
+    resource = present.resources.get(Goal.CPU)
+    if resource is None:
+        return {}
+    horizons = [
+        replace(present, resources={Goal.CPU: replace(resource, load=load)}).used(Goal.CPU)
+        for load in (resource.load, *resource.expected.median)
+    ]
+    return {node: round(max(used[node] for used in horizons), 2) for node in horizons[0]}

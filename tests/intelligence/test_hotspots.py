@@ -1,0 +1,109 @@
+"""Warnings of hotspots: which partition, when and why, and an honest record of them."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+from msgspec import convert
+
+from sprawl.contract.balancer import BalancerState, MoveRow, WaitingPlan
+from sprawl.contract.hotspots import HotspotReason, HotspotRecord, LoadMeasure
+from sprawl.intelligence import hotspot_texts as texts
+from sprawl.intelligence.forecast import hotspots
+from sprawl.intelligence.forecast.grid import Grid
+from sprawl.intelligence.forecast.hotspots import WarningLedger
+from sprawl.intelligence.forecast.messages import HotspotFindings
+from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, begun, foresee, tell
+
+GRID = Grid()
+STEP = 300_000
+NOON = BEGIN + DAY + DAY // 2
+
+
+def lunch(minute: int, partition: int) -> float:
+    return 900_000.0 if partition == 2 and 0 <= (minute - NOON) % DAY < 60 else 50_000.0 + 100 * partition
+
+
+def test_daily_peak_is_announced_with_its_time_and_reason_and_then_counted() -> None:
+    forecaster = begun()
+    tell(forecaster, range(NOON - 2 * DAY - 120, NOON - 45, 5), 5, lunch)
+    seen: dict[int, HotspotFindings] = {}
+    for ahead in range(40, -10, -5):
+        tell(forecaster, range(NOON - ahead - 5, NOON - ahead, 5), 5, lunch)
+        expected = foresee(forecaster, NOON - ahead)
+        assert expected is not None and expected.findings is not None
+        seen[ahead] = expected.findings
+    assert seen[40].hotspots == []
+    for ahead in (25, 20, 15, 10, 5, 0):
+        (warned,) = seen[ahead].hotspots
+        assert warned.rise is not None
+        assert (warned.key, warned.course.measure) == ((TOPIC, 2), LoadMeasure.BYTES)
+        assert (warned.rise.at, warned.rise.reason) == (NOON * 60_000, HotspotReason.YESTERDAY)
+        assert warned.rise.peak == pytest.approx(900_000, rel=0.1)
+    (hot,) = seen[-5].hotspots
+    assert hot.rise is not None and hot.rise.chance is None
+    assert seen[-5].record == HotspotRecord((NOON - 40) * 60_000, foreseen=1)
+    step = hot.course.times.index(NOON * 60_000)
+    assert hot.course.actual[step] == pytest.approx(900_000, rel=0.01)
+    assert hot.course.said[step] == pytest.approx(900_000, rel=0.1)
+    assert sum(said is not None for said in hot.course.said) == 7, "only forecasts that were really made"
+
+
+def test_steady_noise_gets_no_warning() -> None:
+    noise = np.random.default_rng(1).normal(1, 0.08, (60, 6))
+    forecaster = begun()
+    for step in range(60):
+        minute = BEGIN + 5 * step
+        tell(forecaster, range(minute, minute + 5, 5), 6, lambda at, index: 1e5 * noise[(at - BEGIN) // 5, index])
+        expected = foresee(forecaster, minute + 5)
+    assert expected is not None and expected.findings is not None
+    record = expected.findings.record
+    assert (record.foreseen, record.false, record.open) == (0, 0, 0)
+
+
+def test_only_a_rise_among_the_busiest_and_above_the_least_load_is_hot() -> None:
+    past = np.tile(np.array([[100.0], [10.0], [10.0], [10.0], [10.0]]), 13)
+    past[1, -1] = 50
+    assert not hotspots.hot_now(past, GRID).any()
+    past[1, -1] = 150
+    assert hotspots.hot_now(past, GRID).tolist() == [False, True, False, False, False]
+    assert not hotspots.hot_now(past, GRID, least=200).any()
+
+
+def test_the_busiest_partition_can_get_a_warning_too() -> None:
+    past = np.tile(np.array([[100.0], [10.0]]), 13)
+    median = np.array([[100.0, 10.0], [300.0, 10.0], [300.0, 10.0]])
+    chance = hotspots.chance_soon(hotspots.chances(past, median, 1.1 * median, GRID))
+    np.testing.assert_allclose(chance, [0.9, 0.0], atol=0.01)
+
+
+@pytest.mark.parametrize(
+    ("period", "reason"),
+    [(GRID.hour, HotspotReason.HOURLY), (GRID.day, HotspotReason.YESTERDAY), (GRID.week, HotspotReason.LAST_WEEK)],
+)
+def test_reason_names_the_period_of_a_job(period: int, reason: HotspotReason) -> None:
+    week = np.where((np.arange(GRID.history) - GRID.history - 1) % period < 2, 500.0, 10.0)
+    assert hotspots.onset(week, np.array([0.0, 0.9, 0.0]), GRID) == (2, reason)
+
+
+def test_ledger_counts_missed_hotspots_once_and_warnings_that_fail() -> None:
+    ledger = WarningLedger(0)
+    ledger.step(0, {"hot before the start"}, {"wrong", "right"})
+    ledger.step(STEP, {"surprise", "hot before the start"}, {"wrong"})
+    ledger.step(2 * STEP, {"right"}, {"surprise"})
+    ledger.step(3 * STEP, {"surprise", "right"}, set())
+    assert ledger.record == HotspotRecord(0, foreseen=1, missed=1, false=0, open=1)
+    ledger.step(9 * STEP, set(), set())
+    assert ledger.record == HotspotRecord(0, foreseen=1, missed=1, false=1, open=0)
+
+
+def test_wording_of_proposals() -> None:
+    fields = {"id": "m", "time": 0, "topic": "orders", "partition": 2, "what": "leader", "from": 1, "to": 3}
+    rest = {"goal": "cpu", "reason": "", "minutes": 15, "foreseen": None, "came": None, "undoes": None}
+    move, calm = convert(fields | rest, MoveRow), BalancerState("advise", False, 1)
+    planning = BalancerState("advise", False, 1, plan=WaitingPlan("p", [move]))
+    assert "proposed: move the leader of orders-2 from node 1 to 3" in texts.proposal("orders-2", 1, 1, planning, [], 0)
+    assert "has moved the leader of orders-2" in texts.proposal("orders-2", 3, 0.5, calm, [move], 0)
+    assert texts.proposal("orders-2", 3, 0.5, calm, [move], 3_600_000) == "node 3 gets 50% full; no move is needed"
+    assert "add a node" in texts.proposal("orders-2", 1, 1.2, None, [], 0)
+    assert texts.proposal("orders-2", 1, None, calm, [], 0) == "node 1's load is unknown; no move is proposed"
