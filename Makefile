@@ -33,7 +33,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start hello test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -70,6 +70,9 @@ start: $(BROKER) ## start a broker on 127.0.0.1:9092
 	@$(COMPILED_BUILD) || echo "Starting without compiled code."; \
 	$(WITH_BUILD) exec $(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
 		--set auto.create.topics.enable=true $(ARGS)
+
+demo: $(BROKER) ## three nodes, a shop, a foreseen hotspot and a killed node, in ten minutes
+	@exec $(BIN)/sprawl demo $(ARGS)
 
 hello: $(BROKER) ## write a record to this broker, and read it
 	$(BIN)/sprawl-admin topic create hello --if-not-exists

@@ -18,7 +18,7 @@ plugins:
 hooks: [tools/docs/site.py]
 nav:
   - Home: [index.md]
-  - Start: [tour.md, differences.md]
+  - Start: [demo.md, tour.md, differences.md]
   - How to:
       - how-to/from-kafka.md
       - how-to/compose.md

@@ -314,6 +314,15 @@ def test_a_long_topic_name_pushes_no_column_out_of_view(page: Browser) -> None:
         assert page.run("const box = document.querySelector('.scroll'); return box.scrollWidth - box.clientWidth") == 0
 
 
+def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser) -> None:
+    with served(PretendedCluster()) as url:
+        page.open(f"{url}/console/#/")
+        page.shows("clicks.placed-3 gets hot in about 10 min (85% sure)")
+        page.shows("7 foreseen, 5 missed, 4 false")
+        page.find("[aria-label^='Load of clicks.placed-3'] canvas")
+        page.shows("Noticed by")
+
+
 def test_the_balancer_does_not_praise_loads_that_it_does_not_know(page: Browser) -> None:
     cluster = PretendedCluster()
     state = {**cluster.ask("/v1/balancer"), "plan": None, "worst": None, "held": ""}

@@ -61,10 +61,17 @@ class CourseOfPartition(Struct):
     course: LoadCourse
 
 
+class NodePeak(Struct):
+    """The expected peak of a node within half an hour."""
+
+    full: Annotated[float | None, "1 is full; null: unknown."] = None
+    network: Annotated[float | None, "Used part of `sprawl.capacity.network.bytes`; null: unknown or not set."] = None
+
+
 class Hotspot(CourseOfPartition):
     rise: LoadRise
     leader: Annotated[int, "Node id; -1: no leader."]
-    leader_full: Annotated[float | None, "Expected peak of the leader within half an hour; 1 is full; null: unknown."]
+    leader_peak: NodePeak
     proposal: Annotated[str, "What the balancer has done or proposes."]
     text: Annotated[str, "All of this in one line."]
 

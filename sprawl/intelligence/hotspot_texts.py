@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from sprawl.contract.balancer import BalancerState, MoveRow
-from sprawl.contract.hotspots import HotspotReason, HotspotSource, LoadCourse, LoadMeasure, LoadRise
+from sprawl.contract.hotspots import HotspotReason, HotspotSource, LoadCourse, LoadMeasure, LoadRise, NodePeak
 from sprawl.intelligence.lasting_traffic import BUSY_MINUTES
 
 DISABLED: Final = "no forecast: sprawl.forecast.enable is false"
@@ -58,12 +58,14 @@ def hotspot_line(name: str, course: LoadCourse, rise: LoadRise, now_ms: int) -> 
 
 
 def proposal(
-    name: str, leader: int, full: float | None, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int
+    name: str, leader: int, peak: NodePeak, balancer: BalancerState | None, made: Sequence[MoveRow], now_ms: int
 ) -> str:
     """`balancer` is None on a single node. `made` are earlier moves, oldest first."""
     if leader < 0:
         return "it has no leader"
-    load = f"node {leader}'s load is unknown" if full is None else f"node {leader} gets {full:.0%} full"
+    load = f"node {leader}'s load " + ("is unknown" if peak.full is None else f"will be {peak.full:.0%}")
+    if peak.network is not None:
+        load += f", its use of the network {peak.network:.0%}"
     planned = [] if balancer is None or balancer.plan is None else balancer.plan.moves
     for move in sorted(planned, key=lambda move: move.place != name):
         if move.place == name or move.source == leader:
@@ -71,10 +73,8 @@ def proposal(
     for move in reversed(made):
         if now_ms - move.time < _RECENT_MS and (move.place == name or move.source == leader):
             return f"{load}; the balancer has moved {_move(move)}"
-    if full is None:
-        return f"{load}; no move is proposed"
-    if full < _ROOMY:
-        return f"{load}; no move is needed"
+    if max(peak.full or 0.0, peak.network or 0.0) < _ROOMY:
+        return f"{load}; no move is {'proposed' if peak.full is None else 'needed'}"
     if balancer is None:
         return f"{load}; add a node, because a single node can move nothing"
     if balancer.mode == "off":

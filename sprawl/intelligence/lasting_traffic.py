@@ -1,4 +1,4 @@
-"""Decides whether a cluster has enough traffic to start the forecaster, whose process takes about 100 MB."""
+"""Decides whether a cluster has enough traffic to start the forecaster, whose process takes 75 MB or more."""
 
 from __future__ import annotations
 

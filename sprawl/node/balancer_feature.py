@@ -78,9 +78,7 @@ class BalancerFeature(NodeFeature):
         metadata.calls.serve(MOVES, orders.history)
         metadata.calls.serve(RECENT_LOAD, recent_load.report)
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
-        hotspots = HotspotQueries(
-            monitor, orders, node.image, lambda: node.present().sprawl_forecast_note, runtime, metadata.authorizer
-        )
+        hotspots = HotspotQueries(monitor, orders, node.image, node.present, runtime, metadata.authorizer)
         metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
 
     def _new_healing(self) -> Healing:

@@ -19,7 +19,7 @@ def record_text(record: HotspotRecord) -> str:
 
 
 def course_chart(partition: CourseOfPartition) -> list[str]:
-    """Returns a title and four lines of blocks on one scale. A block is a step of the past, or a horizon."""
+    """Returns a title, and up to four lines of blocks on one scale. A block is a step of the past, or a horizon."""
     course = partition.course
     lines = {"actual": course.actual, "was forecast": course.said, "expected": course.median, "at most": course.upper}
     most = max((value for values in lines.values() for value in values if value is not None), default=0.0)
@@ -31,6 +31,7 @@ def course_chart(partition: CourseOfPartition) -> list[str]:
             f"{name:>12} {_blocks(values[:past] if name in ('actual', 'was forecast') else [None] * past, most)}"
             f"|{_blocks(values[past:], most)}".rstrip()
             for name, values in lines.items()
+            if any(value is not None for value in values)
         ),
     ]
 

@@ -46,6 +46,7 @@ from sprawl.server.options import (
 )
 
 FAILED: Final = 1
+INTERRUPTED: Final = 130
 
 app = typer.Typer(
     cls=CommandGroup,
@@ -206,6 +207,31 @@ def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
         fail(f"--nodes {nodes}: with --temporary, it must be a number from 1 on.", USAGE)
     program = [sys.executable, "-P", "-m", "sprawl.testing.temporary"]
     os.execv(sys.executable, [*program, str(os.getppid()), nodes, _text(file) or "", *pairs])  # noqa: S606
+
+
+@app.command()
+def demo(
+    port: Annotated[
+        int, typer.Option(help="First of four ports for Kafka clients; HTTP is 552 above.", min=1, max=64_000)
+    ] = 9092,
+) -> None:
+    """Run three nodes with a small shop's traffic, and explain what they do. Takes up to ten minutes.
+
+    Shows the tiers, a hotspot that LightGBM foresees, a move, a node that joins and one that is killed. Uses a
+    temporary directory, and removes it at the end or after Ctrl-C.
+
+    Example: `sprawl demo`
+    """
+    from sprawl.operations.errors import ClusterRefusedError
+    from sprawl.server.demo.running import run_demo
+    from sprawl.server.demo.story import DemoError
+
+    try:
+        is_complete = run_demo(port, typer.echo)
+    except (DemoError, ClusterRefusedError, ConfigError, OSError) as problem:
+        fail(f"the demo has failed: {problem}", FAILED)
+    typer.echo("\nThe nodes are stopped, and their directory is removed. `sprawl start` runs a broker of your own.")
+    raise typer.Exit(0 if is_complete else INTERRUPTED)
 
 
 @app.command("format")

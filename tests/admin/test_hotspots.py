@@ -31,8 +31,8 @@ def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.Monk
     line, _, _, actual, _, expected, _, _, record = admin("hotspots", "-b", "127.0.0.1:1", "-o", "table").splitlines()
     assert line == (
         "clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s, as yesterday at this time, "
-        "by LightGBM (trained on this cluster); node 1 gets 91% full; proposed: move the leader of clicks.placed-3 "
-        "from node 1 to 4 (`sprawl-admin balancer apply`)"
+        "by LightGBM (trained on this cluster); node 1's load will be 91%; proposed: move the leader of "
+        "clicks.placed-3 from node 1 to 4 (`sprawl-admin balancer apply`)"
     )
     assert actual.endswith("▂|")
     assert expected.endswith(" |▂▆▇")

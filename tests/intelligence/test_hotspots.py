@@ -7,13 +7,18 @@ import pytest
 from msgspec import convert
 
 from sprawl.contract.balancer import BalancerState, MoveRow, WaitingPlan
-from sprawl.contract.hotspots import HotspotReason, HotspotRecord, LoadMeasure
+from sprawl.contract.hotspots import HotspotReason, HotspotRecord, LoadMeasure, NodePeak
 from sprawl.intelligence import hotspot_texts as texts
 from sprawl.intelligence.forecast import hotspots
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.hotspots import WarningLedger
-from sprawl.intelligence.forecast.messages import HotspotFindings
+from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
+from sprawl.intelligence.hotspot_queries import expected_peaks
+from sprawl.intelligence.load.meter import Carried, Span
+from sprawl.intelligence.load.present import Present, looking_ahead
+from sprawl.intelligence.load.report import pack, parse
 from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, begun, foresee, tell
+from tests.intelligence.test_load import image
 
 GRID = Grid()
 STEP = 300_000
@@ -97,13 +102,28 @@ def test_ledger_counts_missed_hotspots_once_and_warnings_that_fail() -> None:
     assert ledger.record == HotspotRecord(0, foreseen=1, missed=1, false=1, open=0)
 
 
+@pytest.mark.parametrize(("growth", "full"), [(3, pytest.approx(0.57, abs=0.05)), (100, None)])
+def test_peak_of_a_node_follows_its_measured_costs_as_far_as_they_reach(growth: int, full: object) -> None:
+    present, now = Present(), (BEGIN + 1) * 60_000
+    present.take(parse(pack(1, BEGIN, Span(60, 12.0, {(TOPIC, 0): Carried(6_000_000, 0, 12_000, 0)}))))
+    outlook = present.outlook(now, image(1))
+    assert outlook is not None
+    size, batches = (np.full((3, 1), growth * rate) for rate in (100_000.0, 200.0))
+    keys = outlook.partitions
+    expected = Expectation(now, keys, size, size, "model", batches=Expectation(now, keys, batches, batches, "model"))
+    peak = expected_peaks(looking_ahead(outlook, expected), image(1), 1_000_000)[1]
+    assert (peak.full, peak.network) == (full, growth / 10)
+
+
 def test_wording_of_proposals() -> None:
     fields = {"id": "m", "time": 0, "topic": "orders", "partition": 2, "what": "leader", "from": 1, "to": 3}
     rest = {"goal": "cpu", "reason": "", "minutes": 15, "foreseen": None, "came": None, "undoes": None}
     move, calm = convert(fields | rest, MoveRow), BalancerState("advise", False, 1)
     planning = BalancerState("advise", False, 1, plan=WaitingPlan("p", [move]))
-    assert "proposed: move the leader of orders-2 from node 1 to 3" in texts.proposal("orders-2", 1, 1, planning, [], 0)
-    assert "has moved the leader of orders-2" in texts.proposal("orders-2", 3, 0.5, calm, [move], 0)
-    assert texts.proposal("orders-2", 3, 0.5, calm, [move], 3_600_000) == "node 3 gets 50% full; no move is needed"
-    assert "add a node" in texts.proposal("orders-2", 1, 1.2, None, [], 0)
-    assert texts.proposal("orders-2", 1, None, calm, [], 0) == "node 1's load is unknown; no move is proposed"
+    assert "proposed: move the leader of orders-2 from node 1 to 3" in texts.proposal(
+        "orders-2", 1, NodePeak(1), planning, [], 0
+    )
+    assert "has moved the leader of orders-2" in texts.proposal("orders-2", 3, NodePeak(0.5), calm, [move], 0)
+    assert texts.proposal("orders-2", 3, NodePeak(0.5), calm, [move], 3_600_000).endswith("50%; no move is needed")
+    assert "add a node" in texts.proposal("orders-2", 1, NodePeak(0.1, 1.2), None, [], 0)
+    assert texts.proposal("orders-2", 1, NodePeak(), calm, [], 0).endswith("unknown; no move is proposed")

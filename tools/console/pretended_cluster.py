@@ -31,6 +31,7 @@ from sprawl.contract.hotspots import (
     LoadCourse,
     LoadMeasure,
     LoadRise,
+    NodePeak,
 )
 from sprawl.contract.link_calls import FollowedPartition, GroupSides, KnownLink, LinkProgress
 from sprawl.contract.link_findings import FindingKind, LinkFinding
@@ -549,9 +550,9 @@ class PretendedCluster:
         )
         rise = LoadRise(at=self.now + 600_000, chance=0.85, reason=HotspotReason.YESTERDAY, usual=2e6, peak=9.1e6)
         balancer = msgspec.convert(self._balancer(), BalancerState)
-        proposal = hotspot_texts.proposal("clicks.placed-3", 1, 0.91, balancer, [], self.now)
+        proposal = hotspot_texts.proposal("clicks.placed-3", 1, NodePeak(0.91), balancer, [], self.now)
         text = f"{hotspot_texts.hotspot_line('clicks.placed-3', course, rise, self.now)}; {proposal}"
-        hotspot = Hotspot("clicks.placed", 3, course, rise, 1, 0.91, proposal, text)
+        hotspot = Hotspot("clicks.placed", 3, course, rise, 1, NodePeak(0.91), proposal, text)
         return to_builtins(ClusterHotspots(text, at, [hotspot], None, HotspotRecord(at - 86_400_000, 7, 5, 4, 1)))
 
     def _forecast(self, limit: str = "20") -> Any:

@@ -34,6 +34,7 @@ class LocalReports:
     def __init__(self, runtime: Runtime, directory: str) -> None:
         self._runtime = runtime
         self._files = runtime.files
+        self._data_dir = directory
         self._directory = f"{directory}/{DIRECTORY}"
         self._file: File | None = None
         self._began = 0
@@ -88,7 +89,12 @@ class LocalReports:
         return sorted(int(stem) for name in names if (stem := name.removesuffix(_SUFFIX)).isdigit())
 
     def _path(self, began: int) -> str:
-        return f"{self._directory}/{began}{_SUFFIX}"
+        return f"{self._data_dir}/{file_name(began)}"
+
+
+def file_name(began_ms: int) -> str:
+    """Returns the path of a file of reports, below the data directory."""
+    return f"{DIRECTORY}/{began_ms}{_SUFFIX}"
 
 
 def hours(data: bytes) -> Iterator[tuple[int, list[bytes]]]:

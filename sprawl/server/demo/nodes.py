@@ -1,0 +1,85 @@
+"""The processes of the demo's nodes. Each one ends when its standard input closes, so none outlives the demo."""
+
+from __future__ import annotations
+
+import asyncio
+from asyncio.subprocess import PIPE, STDOUT, Process
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.members import handover, members_of
+from sprawl.server.data_directory import prepare, prepare_all, read_secret
+from sprawl.server.supervisor import NODE
+
+HOST: Final = "127.0.0.1"
+FIRST_NODES: Final = 3
+NEWCOMER: Final = FIRST_NODES + 1
+HTTP_ABOVE: Final = 552
+"""Distance from a node's port to its HTTP port, as for `sprawl start`."""
+_LOG_LINES: Final = 5
+
+
+class DemoNodes:
+    def __init__(self, directory: Path, port: int, settings: Mapping[str, str]) -> None:
+        """Raises `ConfigError`."""
+        self._directory = directory
+        self.bootstrap = tuple(f"{HOST}:{port + number}" for number in range(FIRST_NODES))
+        self.http = f"{HOST}:{port + HTTP_ABOVE}"
+        places = {
+            "log.dirs": str(directory),
+            "listeners": f"PLAINTEXT://{HOST}:{port}",
+            "sprawl.http.listener": self.http,
+        }
+        self._base = BrokerConfig.of({**settings, **places})
+        first, newcomer = members_of(self._base, FIRST_NODES, "demo"), members_of(self._base, NEWCOMER, "demo")[-1]
+        self.configs = (*first, newcomer)
+        self._configs = {config.id: config for config in self.configs}
+        self._cluster_id = ""
+        self._processes: dict[int, Process] = {}
+
+    def data_dir(self, node: int) -> Path:
+        return Path(self._configs[node].data_dir)
+
+    async def start_first(self) -> None:
+        """Raises `ConfigError`, `OSError`."""
+        first = [config for node, config in self._configs.items() if node != NEWCOMER]
+        self._cluster_id = prepare_all(self._base, first)[0].cluster_id
+        for config in first:
+            await self._start(config)
+
+    async def start_newcomer(self) -> None:
+        """Raises `ConfigError`, `OSError`."""
+        prepare(self._configs[NEWCOMER], self._cluster_id, read_secret(self._configs[1].secret_file))
+        await self._start(self._configs[NEWCOMER])
+
+    async def kill(self, node: int) -> None:
+        process = self._processes.pop(node)
+        with suppress(ProcessLookupError):
+            process.kill()
+        await process.wait()
+
+    async def kill_all(self) -> None:
+        await asyncio.gather(*(self.kill(node) for node in list(self._processes)))
+
+    def failure(self) -> str:
+        """Returns the end of the log of a node that has ended by itself; empty if all run."""
+        for node, process in self._processes.items():
+            if process.returncode is not None:
+                lines = self._log(node).read_text(errors="replace").splitlines()[-_LOG_LINES:]
+                return "\n".join([f"node {node} has ended with code {process.returncode}:", *lines])
+        return ""
+
+    def _log(self, node: int) -> Path:
+        return self._directory / f"node-{node}.log"
+
+    async def _start(self, config: BrokerConfig) -> None:
+        with self._log(config.id).open("wb") as log:
+            process = await asyncio.create_subprocess_exec(
+                *NODE, f"node-{config.id}", config.data_dir, stdin=PIPE, stdout=log, stderr=STDOUT, process_group=0
+            )
+        self._processes[config.id] = process
+        assert process.stdin is not None, "it is a pipe"
+        process.stdin.write(handover(config))

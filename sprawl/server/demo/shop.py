@@ -1,0 +1,99 @@
+"""The demo's shop: writes orders and clicks over Kafka's protocol, and checks later that none is lost."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from asyncio.tasks import sleep
+from collections.abc import Collection, Iterable
+from contextlib import aclosing
+from dataclasses import dataclass
+from itertools import count
+from typing import Final
+from zlib import crc32
+
+from sprawl.operations.cluster_queries import ClusterQueries
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.offsets import Partition
+from sprawl.operations.record_lines import RecordLine
+from sprawl.operations.record_reading import Reader
+from sprawl.operations.record_writing import Writer
+from sprawl_protocol.compression import Codec
+
+TOPICS: Final = ("orders", "clicks")
+PARTITIONS: Final = 6
+BATCHES_A_SECOND: Final = 2
+USUAL_RECORDS: Final = 5
+"""Records in a batch."""
+SALE_RECORDS: Final = 100
+RECORD_BYTES: Final = 500
+_ARTICLES: Final = ("tea", "coffee", "cocoa", "honey", "bread", "olives", "cheese")
+
+
+@dataclass(frozen=True, slots=True)
+class RecordCount:
+    acknowledged: int
+    intact: int
+    """Acknowledged records that were read back at their offsets, with their content."""
+    others: int
+    """Records of other clients, and records whose acknowledgement was lost."""
+
+
+class Shop:
+    def __init__(self, cluster: ClusterQueries) -> None:
+        self._cluster = cluster
+        self._numbers = count(1)
+        self._checksums: dict[Partition, dict[int, int]] = {
+            (topic, partition): {} for topic in TOPICS for partition in range(PARTITIONS)
+        }
+        """The CRC of each acknowledged record, by offset."""
+        self._acknowledged = 0
+        self.refused = 0
+        """Records that got an error in place of an acknowledgement."""
+        self.on_sale: Collection[Partition] = ()
+
+    def ends(self) -> dict[Partition, int]:
+        """Returns the number of acknowledged records of each partition."""
+        return {partition: len(checksums) for partition, checksums in self._checksums.items()}
+
+    async def run(self) -> None:
+        """Writes until it is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            for partition in self._checksums:
+                tasks.create_task(self._write(partition))
+
+    async def count(self) -> RecordCount:
+        """Reads all partitions from their first offset on. Raises `ClusterRefusedError`."""
+        intact = records = 0
+        reader = Reader(self._cluster, dict.fromkeys(self._checksums, 0), committed=False)
+        async with aclosing(reader.records(follow=False)) as stream:
+            async for partition, record in stream:
+                records += 1
+                intact += self._checksums[partition].get(record.offset) == crc32(record.value or b"")
+        return RecordCount(self._acknowledged, intact, records - intact)
+
+    async def _write(self, partition: Partition) -> None:
+        """Goes on after a refusal, as a shop must. A new writer finds the leader again."""
+        clock = asyncio.get_running_loop()
+        writer, due = Writer(self._cluster, partition[0], Codec.NONE), clock.time()
+        while True:
+            values = list(self._values(SALE_RECORDS if partition in self.on_sale else USUAL_RECORDS))
+            try:
+                batches = await writer.write([RecordLine(None, value, partition=partition[1]) for value in values])
+            except ClusterRefusedError:
+                self.refused += len(values)
+                writer = Writer(self._cluster, partition[0], Codec.NONE)
+            else:
+                for batch in batches:
+                    self._acknowledged += len(batch.places)
+                    for offset, place in enumerate(batch.places, batch.offset):
+                        self._checksums[partition][offset] = crc32(values[place])
+            due = max(due + 1 / BATCHES_A_SECOND, clock.time() - 1)
+            await sleep(due - clock.time())
+
+    def _values(self, records: int) -> Iterable[bytes]:
+        for _ in range(records):
+            number = next(self._numbers)
+            fields = {"number": number, "customer": number * 7919 % 1000, "article": _ARTICLES[number % len(_ARTICLES)]}
+            filler = RECORD_BYTES - len(json.dumps({**fields, "details": ""}))
+            yield json.dumps({**fields, "details": "." * filler}).encode()

@@ -1,0 +1,340 @@
+"""The steps of the demo. Each waits until the cluster has done something, and then prints what the cluster says."""
+
+from __future__ import annotations
+
+import asyncio
+import textwrap
+from asyncio.tasks import sleep
+from collections import Counter
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import aclosing
+from typing import Final, TypeVar
+
+from sprawl.admin.session import Session
+from sprawl.contract.balancer import BalancerState, ClusterForecast, MadeMoves, MoveRow, PlanApproval
+from sprawl.contract.gossip import GossipFinding
+from sprawl.contract.hotspots import ClusterHotspots, Hotspot, HotspotSource
+from sprawl.contract.topics import NewTopic
+from sprawl.intelligence.load.report import MINUTE_MS
+from sprawl.operations.errors import ClusterRefusedError
+from sprawl.operations.hotspots import HOTSPOTS_ROUTE, course_chart
+from sprawl.operations.layout import Placed, layout
+from sprawl.operations.offsets import Partition
+from sprawl.operations.record_reading import Reader
+from sprawl.operations.tiered import list_tiered, topic_tiers
+from sprawl.operations.topics import create_topic
+from sprawl.runtime.tasks import cancel_all
+from sprawl.server.demo import invented_past
+from sprawl.server.demo.nodes import FIRST_NODES, NEWCOMER, DemoNodes
+from sprawl.server.demo.shop import (
+    BATCHES_A_SECOND,
+    PARTITIONS,
+    RECORD_BYTES,
+    SALE_RECORDS,
+    TOPICS,
+    USUAL_RECORDS,
+    Shop,
+)
+
+T = TypeVar("T")
+
+NETWORK_BYTES: Final = 620_000
+"""Each node's network capacity. Two partitions on sale overload their leader, and one does not."""
+SETTINGS: Final = {
+    "remote.log.storage.system.enable": "true",
+    "sprawl.memory.bytes": str(1 << 20),
+    "log.retention.check.interval.ms": "5000",
+    "sprawl.capacity.network.bytes": str(NETWORK_BYTES),
+    "sprawl.balancer.interval.ms": "10000",
+    "sprawl.weight.ramp.step.ms": "3000",
+    "sprawl.forecast.note": f"demo: the last {invented_past.DAYS} days of load are invented; the rest is real",
+}
+"""These make a cluster do in minutes, and with little traffic, what otherwise takes hours."""
+_TOPIC_SETTINGS: Final = {
+    "remote.storage.enable": "true",
+    "segment.ms": "30000",
+    "local.retention.ms": "20000",
+    "min.insync.replicas": "2",
+}
+_LIGHTGBM: Final = (HotspotSource.TRAINED, HotspotSource.BLEND, HotspotSource.SHIPPED)
+_SALE_BYTES: Final = 0.8 * FIRST_NODES * BATCHES_A_SECOND * SALE_RECORDS * RECORD_BYTES
+"""Bytes per second, in and out, from which a partition's report covers most of a minute of the sale."""
+_STEP_MINUTES: Final = 5
+_LEAD_MINUTES: Final = 3
+"""Minutes from the last whole minute to the earliest sale: one until the first reports, two to learn and to move."""
+_PATIENCE: Final = 420.0
+_WIDTH: Final = 110
+
+
+class DemoError(Exception):
+    """The cluster did not do what the demo waited for."""
+
+
+class Narrator:
+    def __init__(self, nodes: DemoNodes, write: Callable[[str], None]) -> None:
+        self._nodes = nodes
+        self._write = write
+        self._clock = asyncio.get_running_loop().time
+        self._began = self._clock()
+
+    def chapter(self, title: str) -> None:
+        self._write(f"\n== {title}")
+
+    def say(self, text: str) -> None:
+        minutes, seconds = divmod(round(self._clock() - self._began), 60)
+        self._write(
+            textwrap.fill(text, _WIDTH, initial_indent=f"{minutes:2}:{seconds:02}  ", subsequent_indent=" " * 7)
+        )
+
+    def show(self, lines: Sequence[str]) -> None:
+        self._write("\n".join(f"         {line}" for line in lines))
+
+    async def until(self, what: str, look: Callable[[], Awaitable[T | None]], seconds: float = _PATIENCE) -> T:
+        """Asks each second until `look` returns something true. Raises `DemoError`."""
+        deadline, last_refusal = self._clock() + seconds, ""
+        while not (failure := self._nodes.failure()):
+            try:
+                if answer := await look():
+                    return answer
+            except ClusterRefusedError as refusal:
+                last_refusal = f"; last error: {refusal}"
+            if self._clock() > deadline:
+                raise DemoError(f"waited {seconds:.0f} s for {what}{last_refusal}")
+            await sleep(1)
+        raise DemoError(failure)
+
+
+class DemoStory:
+    def __init__(self, nodes: DemoNodes, session: Session, shop: Shop, narrator: Narrator) -> None:
+        self._nodes = nodes
+        self._session = session
+        self._shop = shop
+        self._narrator = narrator
+        self._say = narrator.say
+        self._until = narrator.until
+
+    async def tell(self) -> None:
+        """Raises `DemoError`, `ClusterRefusedError`, `ConfigError`, `OSError`."""
+        await self.form()
+        on_sale, sale_ms = await self._invent_past(await self.create_topics())
+        selling = asyncio.create_task(self._shop.run())
+        try:
+            await self._tiers()
+            await self._forecast(on_sale)
+            await self._move()
+            await self._sale(on_sale, sale_ms)
+            await self.join()
+            await self.kill()
+        finally:
+            await cancel_all([selling])
+        await self.count()
+
+    async def form(self) -> None:
+        for node in range(1, FIRST_NODES + 1):
+            await self._gossip(node, "joined")
+
+        async def all_serve() -> bool:
+            return len(await self._session.brokers()) == FIRST_NODES
+
+        await self._until("three brokers", all_serve)
+
+    async def create_topics(self) -> list[Placed]:
+        for name in TOPICS:
+            await create_topic(self._session, NewTopic(name, PARTITIONS, FIRST_NODES, _TOPIC_SETTINGS))
+        placed = await self._until("leaders of all partitions", self._settled)
+        self._say(f"The DHT has placed the topics {' and '.join(TOPICS)}, with three replicas. {_leaders(placed)}")
+        self._say("Join in from another terminal:")
+        broker = self._nodes.bootstrap[0]
+        self._narrator.show(
+            [
+                f"http://{self._nodes.http}/console/",
+                f"sprawl-admin hotspots -b {broker}",
+                f"kcat -b {broker} -t orders -C -o end",
+                f"echo hello | kcat -b {broker} -t orders -P",
+            ]
+        )
+        return placed
+
+    async def _invent_past(self, placed: Sequence[Placed]) -> tuple[list[Partition], int]:
+        """Returns two partitions with one leader, and the time of today's sale on them."""
+        clicks = [partition for partition in placed if partition.topic == "clicks"]
+        ((leader, _),) = Counter(partition.leader for partition in clicks).most_common(1)
+        on_sale = [(partition.topic, partition.partition) for partition in clicks if partition.leader == leader][:2]
+        now = self._session.now_ms() // MINUTE_MS
+        sale = -(-(now + _LEAD_MINUTES) // _STEP_MINUTES) * _STEP_MINUTES
+        reports = {node: invented_past.reports_of(node, placed, on_sale, now, sale) for node in range(1, NEWCOMER)}
+        for node, batches in reports.items():
+            invented_past.give(self._nodes.data_dir(node), batches, now)
+        self._say(
+            f"INVENTED: the load of the last {invented_past.DAYS} days. Each day, a sale multiplied the traffic of "
+            f"{_names(on_sale)} by {SALE_RECORDS // USUAL_RECORDS} for an hour. Today's sale is due in "
+            f"{self._minutes_to(sale * MINUTE_MS)} min. All that follows is real."
+        )
+        return on_sale, sale * MINUTE_MS
+
+    async def _tiers(self) -> None:
+        self._narrator.chapter("Records go from memory to disk to the bucket")
+
+        async def written() -> bool:
+            return all(self._shop.ends().values())
+
+        async def only_in_bucket() -> list[Partition]:
+            return [(row.topic, row.partition) for row in await list_tiered(self._session) if row.only_in_cloud]
+
+        await self._until("the first records", written)
+        self._say("The shop writes. New records are in memory for fast readers, and on the disks of three nodes:")
+        await self._show_tiers()
+        partition, *_ = await self._until("a segment that has left the disk", only_in_bucket)
+        self._say("Closed segments are copied to the bucket, here a directory. The oldest have left the disks:")
+        await self._show_tiers()
+        async with aclosing(Reader(self._session, {partition: 0}, committed=False).records(follow=False)) as records:
+            _, record = await anext(records)
+        value = bytes(record.value or b"").decode(errors="replace")[:32]
+        self._say(f"Offset {record.offset} of {_names([partition])}, fetched from the bucket: {value!a}...")
+
+    async def _show_tiers(self) -> None:
+        lines = [f"{'topic':8}{'memory':>10}{'disk':>10}{'bucket':>10}"]
+        for topic in await topic_tiers(self._session):
+            sizes = (topic.memory_bytes, topic.disk_bytes, topic.bucket_bytes)
+            cells = ("unknown" if size is None else f"{size / 1000:,.0f} KB" for size in sizes)
+            lines.append(f"{topic.name:8}" + "".join(f"{cell:>10}" for cell in cells))
+        self._narrator.show(lines)
+
+    async def _forecast(self, on_sale: Sequence[Partition]) -> None:
+        self._narrator.chapter("LightGBM foresees a hotspot, from the invented days")
+
+        async def foreseen() -> list[Hotspot]:
+            plan = (await self._balancer()).plan
+            if plan is None or not any(move.minutes for move in plan.moves):
+                return []
+            answer = await self._session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
+            hotspots = [hotspot for hotspot in answer.hotspots if (hotspot.topic, hotspot.partition) in on_sale]
+            is_learned = any(hotspot.course.source in _LIGHTGBM for hotspot in hotspots)
+            return hotspots if is_learned else []
+
+        self._say("The controller trains its model on the history. The forecast knows nothing else of the sale.")
+        hotspots = await self._until("a warning by LightGBM, and a plan", foreseen)
+        for hotspot in hotspots:
+            self._say(hotspot.text)
+        self._narrator.show(course_chart(hotspots[0]))
+
+    async def _move(self) -> None:
+        self._narrator.chapter("Load moves before it comes")
+
+        async def approved() -> list[MoveRow]:
+            plan = (await self._balancer()).plan
+            if plan is None:
+                return []
+            approval = PlanApproval(plan.id)
+            return (await self._session.http("POST", "/v1/balancer/approve", approval, answer=MadeMoves)).moves
+
+        self._say(
+            f"Each node is told that its network carries {NETWORK_BYTES // 1000} KB/s. Used now: "
+            f"{_network(await self._balancer())}. The demo approves the plan, which mode `auto` would not need."
+        )
+        for move in await self._until("a move", approved):
+            self._say(f"The {move.what} of {move.place} moved from node {move.source} to {move.target}: {move.reason}.")
+
+    async def _sale(self, on_sale: Sequence[Partition], sale_ms: int) -> None:
+        if self._session.now_ms() > sale_ms:
+            self._say("This machine is busy, and the sale was due before the move. The shop has waited with it.")
+        else:
+            self._say(f"Waiting {self._minutes_to(sale_ms)} min for the sale. This is the time to open the console.")
+            await sleep((sale_ms - self._session.now_ms()) / 1000)
+        self._shop.on_sale = on_sale
+        self._say(f"The sale begins on {_names(on_sale)}. The nodes report their load once a minute.")
+
+        async def measured() -> BalancerState | None:
+            forecast = await self._session.http("GET", "/v1/forecast", answer=ClusterForecast)
+            rates = [row.now for row in forecast.partitions if (row.topic, row.partition) in on_sale]
+            if len(rates) < len(on_sale) or min(rates) < _SALE_BYTES:
+                return None
+            return await self._session.http("POST", "/v1/balancer/plan", answer=BalancerState)
+
+        state = await self._until("a minute of the sale", measured)
+        self._say(f"Measured in the sale, of each node's network: {_network(state)}.")
+
+    async def join(self) -> None:
+        self._narrator.chapter("A node joins")
+
+        async def has_share() -> list[Placed]:
+            placed = await layout(self._session, *TOPICS)
+            return [partition for partition in placed if NEWCOMER in partition.in_sync]
+
+        await self._nodes.start_newcomer()
+        self._say(
+            f"Started node {NEWCOMER}. It knows only the addresses of the others, and the cluster's id and secret."
+        )
+        await self._gossip(NEWCOMER, "joined")
+        share = await self._until(f"replicas on node {NEWCOMER}", has_share)
+        names = _names([(partition.topic, partition.partition) for partition in share])
+        self._say(f"The DHT gives it a share, step by step. Copied and in sync so far: {names}.")
+
+    async def kill(self) -> None:
+        """Spares node 1, which serves the console."""
+        self._narrator.chapter("A node is killed")
+        led = Counter(partition.leader for partition in await self._until("complete replicas", self._settled))
+        victim = max(range(2, NEWCOMER), key=led.__getitem__)
+        await self._nodes.kill(victim)
+        self._say(f"kill -9 of node {victim}, which led {led[victim]} partitions, while the shop writes.")
+
+        async def led_by_others() -> list[Placed]:
+            placed = await layout(self._session, *TOPICS)
+            return [] if any(partition.leader in (victim, -1) for partition in placed) else placed
+
+        self._say(f"The quorum has chosen new leaders. {_leaders(await self._until('new leaders', led_by_others))}")
+        await self._gossip(victim, "suspected", "died")
+        before = self._shop.ends()
+
+        async def all_written() -> bool:
+            return all(end > before[partition] for partition, end in self._shop.ends().items())
+
+        await self._until("writes to all partitions", all_written)
+        self._say("All partitions acknowledge the shop's records again.")
+
+    async def count(self) -> None:
+        self._narrator.chapter("The count")
+        count = await self._until("all records", self._shop.count)
+        self._say(
+            f"{count.acknowledged:,} records were acknowledged. Read back from bucket, disks and memory: "
+            f"{count.intact:,}. Lost or changed: {count.acknowledged - count.intact:,}. Not acknowledged: "
+            f"{self._shop.refused:,}. Further records, of your clients or not acknowledged: {count.others:,}."
+        )
+        if count.intact != count.acknowledged:
+            raise DemoError("acknowledged records are missing; this is a bug")
+
+    async def _gossip(self, node: int, *kinds: str) -> None:
+        since_ms = 0 if "joined" in kinds else self._session.now_ms() - MINUTE_MS
+
+        async def noticed() -> list[GossipFinding]:
+            findings = await self._session.http("GET", "/v1/gossip", answer=list[GossipFinding])
+            return [row for row in findings if row.node == node and row.finding in kinds and row.time >= since_ms]
+
+        *_, latest = await self._until(f"gossip about node {node}", noticed)
+        self._say(f"Gossip: node {node} {latest.finding}, first noticed by node {latest.seen_by[0]}.")
+
+    async def _settled(self) -> list[Placed]:
+        """Returns the partitions if each has a leader and three replicas in sync; else nothing."""
+        placed = await layout(self._session, *TOPICS)
+        is_whole = all(partition.leader >= 0 and len(partition.in_sync) >= FIRST_NODES for partition in placed)
+        return placed if is_whole and len(placed) == len(TOPICS) * PARTITIONS else []
+
+    async def _balancer(self) -> BalancerState:
+        return await self._session.http("GET", "/v1/balancer", answer=BalancerState)
+
+    def _minutes_to(self, time_ms: int) -> str:
+        return f"{(time_ms - self._session.now_ms()) / MINUTE_MS:.1f}"
+
+
+def _names(partitions: Sequence[Partition]) -> str:
+    return ", ".join(f"{topic}-{partition}" for topic, partition in partitions)
+
+
+def _leaders(placed: Sequence[Placed]) -> str:
+    led = sorted(Counter(partition.leader for partition in placed).items())
+    return "Partitions led: " + ", ".join(f"{count} by node {node}" for node, count in led) + "."
+
+
+def _network(state: BalancerState) -> str:
+    parts = (f"node {node.id} {'unknown' if node.network is None else f'{node.network:.0%}'}" for node in state.nodes)
+    return ", ".join(parts)
