@@ -87,6 +87,7 @@ class LoadMonitor:
         self._since_ms = 0
         """Time from which reports are read."""
         self._outlook: Outlook | None = None
+        self._outlook_forecast: Expectation | None = None
         self.traffic = LastingTraffic()
         self.forecasting: Forecasting | None = None
 
@@ -95,8 +96,9 @@ class LoadMonitor:
         if self._cluster_load is None:
             return None
         now_ms = self._clock.wall_ms()
-        if self._outlook is None or now_ms - self._outlook.at_ms >= MINUTE_MS:
-            self._outlook = self.outlook_with(())
+        is_outdated = self._outlook is None or now_ms - self._outlook.at_ms >= MINUTE_MS
+        if is_outdated or self.latest() is not self._outlook_forecast:
+            self._outlook, self._outlook_forecast = self.outlook_with(()), self.latest()
         return self._outlook
 
     def outlook_with(self, recent: Sequence[LoadReport]) -> Outlook | None:

@@ -17,11 +17,13 @@ from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
 from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.node_forecast import node_forecasts
+from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
 from sprawl.intelligence.scaling.advice import demand_of
 from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.metrics import Registry
+from sprawl_protocol.records import Record, build_batch
 from tests.controller.placed import TOPIC, at, placed
 from tests.intelligence.test_balancer import events
 from tests.intelligence.test_survey import of
@@ -114,6 +116,7 @@ def test_leaders_move_for_bytes_and_readers_with_a_true_promise(
 ) -> None:
     moves = planned(reported(minute)).moves
     assert moves
+    assert {move.target for move in moves} == {1, 2}
     assert all(move.foreseen.target == pytest.approx(came, abs=0.2) for move in moves)
 
 
@@ -157,3 +160,17 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     assert not ahead.is_measured
     assert ahead.median[0] < 0.2 < 1 < ahead.upper[0]
     assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2
+
+
+def test_new_controller_learns_the_costs_of_a_peak_hours_ago() -> None:
+    image, collected = three_nodes(1), ClusterLoad()
+    now_ms = (MINUTE + 600) * 60_000
+    for minute, full, batches in ((MINUTE, 0.6, 500), (MINUTE + 599, 0.02, 2)):
+        report = pack(3, minute, Span(60, 60 * full, {(TOPIC, 0): traffic(batches, 1000)}))
+        records = [Record(0, minute * 60_000, None, report, [])]
+        collected.take(bytes(build_batch(records)), now_ms)
+    for minute in (MINUTE + 598, MINUTE + 597):
+        collected.prepare().take(parse(pack(3, minute, Span(60, 1.2, {(TOPIC, 0): traffic(2, 1000)}))))
+    outlook = collected.outlook(now_ms, image)
+    assert outlook is not None
+    assert node_forecasts(forecast(outlook, 250), image)[3].median[0] == pytest.approx(0.6, abs=0.03)

@@ -24,9 +24,7 @@ def after_a_plan(*, is_for_load: bool = True) -> NodeWatch:
 
 def verdict_on(*loads: NodeLoad) -> PlanVerdict:
     watch = after_a_plan()
-    *waiting, verdict = [watch.sample(loads) for _ in range(5)]
-    assert waiting == [None] * 4
-    assert verdict is not None
+    (verdict,) = filter(None, [watch.sample(loads) for _ in range(8)])
     assert watch.checked_plan is None
     return verdict
 
@@ -58,7 +56,15 @@ def test_plan_has_harmed_if_the_same_traffic_takes_longer(loads: list[NodeLoad],
 def test_check_waits_until_the_cluster_has_settled() -> None:
     watch = after_a_plan()
     assert not any(watch.sample([node(1.0, 70)], is_settled=False) for _ in range(20))
-    assert [watch.sample([node(1.0, 70)]) is not None for _ in range(5)] == [False] * 4 + [True]
+    assert [watch.sample([node(1.0, 30)]) is not None for _ in range(5)] == [False] * 4 + [True]
+
+
+def test_slow_half_minute_does_not_condemn_a_plan() -> None:
+    watch = after_a_plan()
+    *waiting, verdict = [watch.sample([node(1.0, latency)]) for latency in [70] * 5 + [30] * 3]
+    assert waiting == [None] * 7
+    assert verdict is not None
+    assert not verdict.has_harmed
 
 
 def test_other_plans_and_plans_without_a_known_latency_are_not_checked() -> None:

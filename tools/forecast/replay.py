@@ -5,6 +5,9 @@ spread at first. Each series is the load of one partition in three regions, eigh
 on up to four days. A series' peak before the test decides on its number of partitions, as it would for a topic. Each
 partition then has a random size. At its peak (except one step in 200) the cluster uses `FULL` of its capacity.
 
+Each partition has small batches, large batches, or many consumers, and costs what it costs real nodes
+(`measured_nodes`). The balancers do not know these costs: they learn from noisy reports, as a controller does.
+
 A moved leader takes effect at the next step. A copied replica transfers its bytes, which the old leader and the new
 replica carry meanwhile. The throttle is `THROTTLE` at most, and never more than they had to spare a step ago.
 
@@ -20,11 +23,13 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.balancer.cluster import FOLLOWER, ClusterArrays
+from sprawl.intelligence.balancer.cluster import ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.projection import Expected, NodeResource
 from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array, Grid, Integers, filled
+from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel, LoadCosts, NodeMinute, work_from
+from tools.forecast.measured_nodes import MeasuredNodes, PartitionKinds, reported
 
 PARTITIONS_A_NODE: Final = 15
 REPLICAS: Final = 3
@@ -158,8 +163,23 @@ def cluster_for(load: Array, rng: np.random.Generator, full: float = FULL) -> Cl
     sync = np.ones(replicas.shape, dtype=np.bool_)
     alive = np.ones(nodes, dtype=np.bool_)
     cluster = ClusterArrays(replicas, replicas[:, 0].copy(), sync, racks, alive, np.ones(nodes), size, plenty)
-    busiest = float(np.quantile(load.sum(axis=0), 0.995)) * (1 + FOLLOWER * (REPLICAS - 1))
-    return replace(cluster, capacity=np.full(nodes, max(busiest / nodes / full, 1e-9)))
+    return replace(cluster, capacity=np.full(nodes, _capacity(cluster, load, full)))
+
+
+def _kinds(cluster: ClusterArrays) -> PartitionKinds:
+    """Returns the same kinds for each balancer."""
+    return PartitionKinds.drawn(len(cluster.leader), np.random.default_rng(len(cluster.leader)))
+
+
+def _capacity(cluster: ClusterArrays, load: Array, full: float) -> float:
+    """Returns the unit of load with which the mean node has the work `full` at the peak, found by bisection."""
+    nodes, total = MeasuredNodes(cluster, _kinds(cluster)), load.sum(axis=0)
+    peak = load[:, total >= np.quantile(total, 0.99)].mean(axis=1)
+    low, high = 1e-9, max(float(peak.sum()), 1e-9) * 100
+    for _ in range(60):
+        middle = (low + high) / 2
+        low, high = (middle, high) if nodes.work(peak / middle).mean() > full else (low, middle)
+    return high
 
 
 def run(
@@ -169,11 +189,12 @@ def run(
     step_seconds = traffic.grid.step_seconds
     seen = 1 if forecast == NOW else len(HORIZON_MINUTES)
     balancer = BalancingPolicy(HORIZON_MINUTES[:seen], step_seconds, replace(settings, weights=settings.weights[:seen]))
-    world = _World(cluster)
+    world, reports = _World(cluster), _LearnedCosts(cluster, traffic.grid.hour)
+    unit = float(cluster.capacity[0])
     overload, excess = np.zeros(traffic.load.shape[1]), 0.0
     for step in range(traffic.load.shape[1]):
-        load = traffic.load[:, step]
-        carried = world.carry(load) / cluster.capacity
+        load = traffic.load[:, step] / unit
+        carried = world.carry(load)
         overload[step] = (carried > 1).sum()
         excess += float(np.maximum(carried - 1, 0).sum())
         if forecast is None:
@@ -182,20 +203,48 @@ def run(
             expected = Expected(load[None], load[None])
         else:
             median, upper = traffic.expected[forecast]
-            expected = Expected(median[..., step], upper[..., step])
-        resources = {Goal.NETWORK: NodeResource(expected, load, cluster.capacity)}
+            expected = Expected(median[..., step] / unit, upper[..., step] / unit)
+        resources = {Goal.CPU: reports.resource(world.nodes, carried, load, expected)}
         plan = balancer.plan(float(step * step_seconds), world.cluster, resources, world.busy)
         for move in plan.moves:
             world.move(step, move)
     return world.outcome(overload, excess, 3600 // step_seconds)
 
 
+class _LearnedCosts:
+    """Gives the nodes' reports to the controller's cost model. To save time, it fits the prices only once an hour."""
+
+    def __init__(self, cluster: ClusterArrays, hour: int) -> None:
+        self._unit_traffic = _kinds(cluster).traffic(REPLICAS)
+        self._hour = hour
+        self._model = CostModel()
+        self._fit: CostFit | None = None
+        self._steps = 0
+        self._rng = np.random.default_rng(1)
+
+    def resource(self, nodes: MeasuredNodes, work: Array, load: Array, expected: Expected) -> NodeResource:
+        counted = self._unit_traffic * load
+        by_node = np.vstack([counted @ nodes.leads, counted[[BYTES_IN, BATCHES]] @ nodes.follows]).T
+        fullness = reported(work, self._rng).tolist()
+        latest = {node: NodeMinute(by_node[node], work_from(full)) for node, full in enumerate(fullness)}
+        if self._fit is None or self._steps % self._hour == 0:
+            self._fit = self._model.fit(latest)
+        self._steps += 1
+        for node, minute in latest.items():
+            self._model.learn(node, minute)
+        costs = LoadCosts.of(self._fit.matching(latest), self._unit_traffic, [])
+        size, batches = self._unit_traffic[:2].sum(axis=0), self._unit_traffic[2:].sum(axis=0)
+        ahead = costs.expected(*(Expected(expected.median * rate, expected.upper * rate) for rate in (size, batches)))
+        return costs.resource(list(latest), costs.leading(size * load, batches * load), ahead, (size, batches))
+
+
 class _World:
     def __init__(self, cluster: ClusterArrays) -> None:
         self.cluster = cluster
         self._under_way: dict[PlannedMove, float] = {}
-        self._shares = cluster.shares()
-        self._spare = LEAST_THROTTLE * cluster.capacity
+        self._kinds = _kinds(cluster)
+        self.nodes = MeasuredNodes(cluster, self._kinds)
+        self._spare = np.full(len(cluster.capacity), LEAST_THROTTLE)
         self._log: list[tuple[int, PlannedMove]] = []
 
     @property
@@ -203,31 +252,31 @@ class _World:
         return [move.partition for move in self._under_way]
 
     def carry(self, load: Array) -> Array:
-        """One step: what each node carries, the copies included."""
-        own = carried = load @ self._shares
+        """Returns the work of each node in one step, with that of copies."""
+        own = carried = self.nodes.work(load)
         for move, left in list(self._under_way.items()):
             copying = [self.cluster.leader[move.partition], move.target]
-            part = min(float(self._spare[copying].min()), THROTTLE * float(self.cluster.capacity[move.target]), left)
+            part = min(float(self._spare[copying].min()), THROTTLE, left)
             carried = carried.copy()
             carried[copying] += part
             self._under_way[move] -= part
             if self._under_way[move] <= 0:
                 self._arrived(move)
-        self._spare = np.maximum(CALM * self.cluster.capacity - own, LEAST_THROTTLE * self.cluster.capacity)
+        self._spare = np.maximum(CALM - own, LEAST_THROTTLE)
         return np.asarray(carried)
 
     def move(self, step: int, move: PlannedMove) -> None:
         self._log.append((step, move))
         if move.what is MoveKind.REPLICA:
-            self._under_way[move] = move.copied
+            self._under_way[move] = move.copied / float(self.cluster.capacity[move.target])
             return
         self.cluster = self.cluster.with_leader(move.partition, move.target)
-        self._shares = self.cluster.shares()
+        self.nodes = MeasuredNodes(self.cluster, self._kinds)
 
     def _arrived(self, move: PlannedMove) -> None:
         del self._under_way[move]
         self.cluster = self.cluster.with_replica(move.partition, move.source, move.target)
-        self._shares = self.cluster.shares()
+        self.nodes = MeasuredNodes(self.cluster, self._kinds)
 
     def outcome(self, overload: Array, excess: float, hour: int) -> ReplayOutcome:
         undone = 0

@@ -24,6 +24,8 @@ _AGAIN_SAMPLES: Final = 6
 _SETTLING_SAMPLES: Final = 2
 """Samples after a move that do not count, because clients look for the new leaders."""
 _JUDGED_SAMPLES: Final = 3
+_HARMED_ROUNDS: Final = 2
+"""Rounds of samples in a row that must show harm, because other work on a machine slows nodes for a while too."""
 _REPORTED_SAMPLES: Final = 13
 _TOLERANCE: Final = 1.1
 _PRESSED: Final = 0.7
@@ -141,10 +143,14 @@ class NodeWatch:
         if check is None:
             return None
         check.samples = check.samples + 1 if is_settled else 0
-        if check.samples < _SETTLING_SAMPLES + _JUDGED_SAMPLES:
+        rounds, rest = divmod(check.samples - _SETTLING_SAMPLES, _JUDGED_SAMPLES)
+        if rounds < 1 or rest:
+            return None
+        verdict = PlanVerdict(check.plan, check.before, ClientService.usual(self._services)) if self._services else None
+        if verdict is not None and verdict.has_harmed and rounds < _HARMED_ROUNDS:
             return None
         self._check = None
-        return PlanVerdict(check.plan, check.before, ClientService.usual(self._services)) if self._services else None
+        return verdict
 
 
 def _fullest(loads: Collection[NodeLoad]) -> float:

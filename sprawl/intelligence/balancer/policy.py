@@ -37,6 +37,8 @@ from sprawl.intelligence.forecast.grid import Array, Integers, Mask
 _SOURCES: Final = 3
 """Number of most loaded nodes that are examined for the next move."""
 _NOTHING: Final = 1e-9
+_EMPTIER: Final = 1e-4
+"""Among moves with the same gain, this prefers the emptier target."""
 
 
 _LEADER_GAIN: Final = 0.003
@@ -51,7 +53,8 @@ class PolicySettings:
     disk_limit: float = 0.85
     weights: tuple[float, ...] = (1.0, 1.0, 0.5)
     """Weight of each horizon."""
-    present_weight: float = 1.0
+    present_weight: float = 0.3
+    """Weight of the present load. In the replay, a higher weight leads to more moves and more overload."""
     replica_gain: float = 0.05
     """Least gain in pressure for which a replica is copied."""
     rest_seconds: float = 900.0
@@ -176,7 +179,7 @@ class BalancingPolicy:
             if not len(found.partitions):
                 continue
             gains = self._gains(draft, goal, int(source), found)
-            first = int(gains.argmax())
+            first = int((gains - _EMPTIER * projection.fullness().max(axis=0)[found.targets]).argmax())
             if gains[first] > (best[0] if best else least_gain):
                 best = gains[first], found, int(source), first
         if best is None:

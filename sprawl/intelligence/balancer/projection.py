@@ -38,7 +38,12 @@ _TAIL: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
 _LEAST_SPREADS: Final = 0.3
 """Lower bound of the margin, because some uncertainty remains even after good forecasts."""
+_LEAST_DEVIATION: Final = 0.015
+"""Part of a node by which reports and costs are wrong, even if the traffic is known."""
 _NOTHING: Final = 1e-6
+_OVERLOADED: Final = 0.98
+_RELIEVED: Final = 0.8
+"""Limit of the present load for leader moves, while a node is overloaded and so has more work than it reports."""
 _GATHERING: Final = (0.6, 0.9)
 """Load of a node at which its fetches begin to take several batches, and at which they save all that they can."""
 _MARGIN_PACE: Final = 0.05
@@ -129,6 +134,9 @@ class Projection:
         self._shares = cluster.shares(resource.follower)
         self._sums = Sums.of(self._expected, self._shares)
         likely = (self._fixed + self._sums.median / self._capacity).max(axis=0)
+        self._leader_limits = np.full(self._weights.shape, limit)
+        if (self._used()[0] > _OVERLOADED).any():
+            self._leader_limits[0] = min(limit, _RELIEVED)
         self._gathering = np.interp(likely, _GATHERING, (0.0, 1.0))
         self._led = np.bincount(cluster.leader, self._expected.median.max(axis=0), len(self._capacity))
 
@@ -144,18 +152,18 @@ class Projection:
     def _used(self) -> Array:
         return np.asarray(self._fixed + (self._sums.median + self._margin * self._sums.spread()) / self._capacity)
 
-    def pressure(self) -> Array:
-        """Returns `[node]`."""
-        return self._pressure(self._sums, np.arange(len(self._capacity)))
+    def pressure(self, what: MoveKind = MoveKind.LEADER) -> Array:
+        """Returns `[node]`: the pressure that calls for this kind of move."""
+        return self._pressure(self._sums, np.arange(len(self._capacity)), what)
 
     def gains(self, source: int, moves: Candidates) -> Array:
         """Returns by how much pressure falls on source and target with each of the moves, taken alone."""
-        rows, pressure = moves.partitions, self.pressure()
+        rows, pressure = moves.partitions, self.pressure(moves.what)
         expected = Expected(self._expected.median[:, rows], self._expected.upper[:, rows])
         gains = np.zeros(len(rows))
         for nodes, after in zip((np.full(len(rows), source), moves.targets), self._parts(source, moves), strict=True):
             sums = self._sums.at(nodes).changed(expected, self._shares[rows, nodes], after)
-            gains += pressure[nodes] - self._pressure(sums, nodes)
+            gains += pressure[nodes] - self._pressure(sums, nodes, moves.what)
         return gains
 
     def move(self, source: int, one: Candidates) -> None:
@@ -177,15 +185,16 @@ class Projection:
         growth, follower = self._growth(source, moves), self._follower[moves.partitions]
         return growth * follower * (moves.what is MoveKind.LEADER), growth * np.where(moves.leads, 1.0, follower)
 
-    def _pressure(self, sums: Sums, nodes: Integers) -> Array:
+    def _pressure(self, sums: Sums, nodes: Integers, what: MoveKind) -> Array:
         """Returns the mean square of the load above the limit.
 
         With `d` from the median up to the limit and a mean deviation `b`, it is `b² exp(-d/b)`. With a median above the
         limit, it is `d² + 2b² - b² exp(d/b)`.
         """
         capacity = self._capacity[nodes]
-        room = self._limit - self._fixed[nodes] - sums.median / capacity
-        mean = np.maximum(self._margin, _LEAST_SPREADS) * sums.spread() / capacity / _TAIL + _NOTHING
+        limit = self._leader_limits if what is MoveKind.LEADER else self._limit
+        room = limit - self._fixed[nodes] - sums.median / capacity
+        mean = np.maximum(np.maximum(self._margin, _LEAST_SPREADS) * sums.spread() / capacity / _TAIL, _LEAST_DEVIATION)
         tail = mean**2 * np.exp(-np.abs(room) / mean)
         beyond = np.where(room > 0, tail, room**2 + 2 * mean**2 - tail)
         return np.asarray((self._weights * beyond).sum(axis=0) * _UNIT)

@@ -19,7 +19,7 @@ from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.projection import Expected, NodeResource, Outlook
 from sprawl.intelligence.forecast.grid import Array, Integers, Mask
-from sprawl.intelligence.load.costs import BYTES_IN, NodeCost, fullness_from
+from sprawl.intelligence.load.costs import BYTES_IN
 from sprawl.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicIdPartition
 
 _ENOUGH: Final = 0.5
@@ -157,22 +157,13 @@ def _resources(
 
 
 def _measured(resource: NodeResource, goal: Goal, outlook: Outlook, nodes: tuple[int, ...]) -> NodeResource:
-    """Adds the measured costs. A node that has not reported yet counts as an average one."""
+    """Adds the measured costs. The outlook has the CPU at the prices of each leader, the policy at common ones."""
     costs = outlook.costs
     assert costs is not None, "the caller has checked it"
     if goal is Goal.NETWORK:
         return replace(resource, follower=costs.mix[BYTES_IN])
-    average = NodeCost(*np.median([(cost.fixed, cost.factor) for cost in costs.nodes.values()], axis=0).tolist())
-    node_costs = [costs.nodes.get(node, average) for node in nodes]
-    return NodeResource(
-        Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor),
-        resource.load / costs.factor,
-        capacity=np.array([1 / cost.factor for cost in node_costs]),
-        follower=costs.follower_part(*outlook.peak_traffic()),
-        fixed=np.array([cost.fixed for cost in node_costs]),
-        gathered=costs.gathered(*outlook.peak_traffic()),
-        shown=fullness_from,
-    )
+    expected = Expected(resource.expected.median / costs.factor, resource.expected.upper / costs.factor)
+    return costs.resource(nodes, resource.load / costs.factor, expected, outlook.peak_traffic())
 
 
 def _cost_parts(outlook: Outlook | None, partitions: tuple[TopicIdPartition, ...]) -> Array | None:

@@ -11,12 +11,13 @@ much faster than its work (`work_from`, `fullness_from`).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
 from typing import Final
 
 import numpy as np
 
+from sprawl.intelligence.balancer.projection import Expected, NodeResource
 from sprawl.intelligence.forecast.grid import Array
 
 BYTES_IN: Final = 0
@@ -108,7 +109,27 @@ class LoadCosts:
         price = self.prices[:FOLLOWED_BYTES, None] * self.mix
         return np.asarray(size * (price[BYTES_IN] + price[BYTES_OUT]) + batches * (price[BATCHES] + price[READS]))
 
-    def follower_part(self, size: Array, batches: Array) -> Array:
+    def expected(self, size: Expected, batches: Expected) -> Expected:
+        """Returns the expected work of each partition's leader. Beyond `reach`, only the upper value grows."""
+        median = np.minimum(self.leading(size.median, batches.median), self.reach)
+        return Expected(median, self.leading(size.upper, batches.upper))
+
+    def resource(
+        self, nodes: Sequence[int], load: Array, expected: Expected, peak: tuple[Array, Array]
+    ) -> NodeResource:
+        """Returns the CPU of these nodes for the balancer. A node that has not reported yet counts as an average one.
+
+        `load` and `expected` are the work of leaders. `peak` has the most bytes and batches of each partition.
+        """
+        costs = {node: (cost.fixed, cost.factor) for node, cost in self.nodes.items()}
+        if missing := set(nodes) - costs.keys():
+            costs |= dict.fromkeys(missing, tuple(np.median(list(costs.values()), axis=0)))
+        fixed, factor = np.array([costs[node] for node in nodes]).T
+        return NodeResource(
+            expected, load, 1 / factor, self._follower_part(*peak), fixed, self._gathered(*peak), fullness_from
+        )
+
+    def _follower_part(self, size: Array, batches: Array) -> Array:
         """Returns a follower's work as a part of the leader's. It is below 1, because a leader also stores."""
         following = size * self.mix[BYTES_IN] * self.prices[FOLLOWED_BYTES]
         following = following + batches * self.mix[BATCHES] * self.prices[FOLLOWED_BATCHES]
@@ -120,7 +141,7 @@ class LoadCosts:
         parts = np.stack([work[BYTES_IN] + work[BYTES_OUT], work[BATCHES], work[READS]])
         return np.asarray(parts / np.maximum(parts.sum(axis=0), 1e-12))
 
-    def gathered(self, size: Array, batches: Array) -> Array:
+    def _gathered(self, size: Array, batches: Array) -> Array:
         """Returns `NodeResource.gathered`."""
         _, by_batches, _ = self.parts(size, batches)
         smallness = np.maximum(1 - size / np.maximum(batches, 1e-12) / _LONE_BATCH_BYTES, 0.0)
@@ -139,6 +160,14 @@ class CostFit:
     nodes: Mapping[int, NodeCost]
     prices: Array
     reach: float
+
+    def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
+        """Changes the costs of these nodes, so that they give exactly the work of their latest minute."""
+        matched = {
+            node: _matching(self.nodes[node], float(minute.traffic @ self.prices), minute.work)
+            for node, minute in latest.items()
+        }
+        return replace(self, nodes={**self.nodes, **matched})
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,7 +201,7 @@ class CostModel:
         self._history.pop(node, None)
 
     def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
-        """Returns the costs by the history and by the latest minute of nodes, which they match exactly."""
+        """Returns the costs that fit the history best, with the latest minute of nodes as its end."""
         known = self._history | {
             node: self._history.get(node, _NO_REPORTS).plus(minute) for node, minute in latest.items()
         }
@@ -188,8 +217,6 @@ class CostModel:
         for node, moments in known.items():
             own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_FIXED_DOUBT, _NODE_DOUBT])
             nodes[node] = NodeCost(*own.tolist())
-            if node in latest:
-                nodes[node] = _matching(nodes[node], float(latest[node].traffic @ prices), latest[node].work)
         return CostFit(nodes, prices, _REACH * factor * max(moments.most for moments in known.values()))
 
 
@@ -218,6 +245,6 @@ def _fitted(sums: Array, usual: list[float], doubts: list[float]) -> Array:
 def _matching(cost: NodeCost, priced: float, work: float) -> NodeCost:
     """Changes a node's costs so that they give `work` for traffic that is `priced` at the cluster's prices."""
     modelled = cost.factor * priced
-    factor = cost.factor * (work - cost.fixed + _TELLING_WORK) / (modelled + _TELLING_WORK)
+    factor = cost.factor * (1 + (work - cost.fixed - modelled) * modelled / (modelled**2 + _TELLING_WORK**2))
     factor = max(min(factor, work / priced if priced else factor), _LEAST_PART)
     return NodeCost(work - factor * priced, factor)

@@ -47,7 +47,8 @@ class NodeMinutes:
             learned += len(reports)
             if learned >= _REPORTS_AT_ONCE:
                 break
-        return self._model.fit(placement.joined(latest))
+        minutes = placement.joined(latest)
+        return self._model.fit(minutes).matching(minutes)
 
     def forget(self, node: int) -> None:
         self._model.forget(node)

@@ -1,7 +1,7 @@
 """The load of the whole cluster as the active controller knows it: at present, and since yesterday.
 
 Takes record batches of reports, from the load topic or from a single node's own files. Of older reports, only a tenth
-is read, which is enough for the course of a day.
+is read, which is enough for the course of a day, and for the costs of its traffic.
 
 The present load needs numpy: 16 MB, and a quarter of a second to import it. Both wait for the first report.
 """
@@ -109,6 +109,8 @@ class ClusterLoad:
             self.course.take(report)
             if report.minute >= now - _PRESENT_MINUTES:
                 self.prepare().take(report)
+            else:
+                self.prepare().take_past(report)
 
 
 def _wanted(header: BatchHeader, now_ms: int) -> bool:

@@ -61,6 +61,10 @@ class Present:
         self._minutes.take(report)
         self._note(report)
 
+    def take_past(self, report: LoadReport) -> None:
+        """Takes a report that is too old for the present load, but tells what traffic costs."""
+        self._minutes.take(report)
+
     def with_recent(self, reports: Iterable[LoadReport], now_ms: int) -> Present:
         """Returns a view in which these reports of the last seconds replace the latest minute of their nodes."""
         view = copy(self)
@@ -191,10 +195,8 @@ def looking_ahead(now: Outlook, expected: Expectation) -> Outlook:
     costs = now.costs
     bytes_ahead = _ahead(now, now.load[Goal.NETWORK], expected)
     batches_ahead = _ahead(now, now.traffic[2] + now.traffic[3], expected.batches)
-    cpu_ahead = Expected(
-        costs.factor * np.minimum(costs.leading(bytes_ahead.median, batches_ahead.median), costs.reach),
-        costs.factor * costs.leading(bytes_ahead.upper, batches_ahead.upper),
-    )
+    work = costs.expected(bytes_ahead, batches_ahead)
+    cpu_ahead = Expected(costs.factor * work.median, costs.factor * work.upper)
     return replace(
         now,
         expected={Goal.NETWORK: bytes_ahead, Goal.CPU: cpu_ahead},
