@@ -16,7 +16,6 @@ from sprawl.intelligence.balancer.projection import Outlook
 from sprawl.intelligence.forecast.messages import Expectation
 from sprawl.intelligence.load.costs import CostModel, NodeMinute
 from sprawl.intelligence.load.meter import Carried, Span
-from sprawl.intelligence.load.node_forecast import node_forecasts
 from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
@@ -73,6 +72,14 @@ def planned(
     outlook: Outlook, image: MetadataImage = HOT, journal: MoveJournal | None = None, at_ms: int = 0
 ) -> Proposal:
     return Balancer(300, journal or MoveJournal()).look(at_ms, of(image, outlook))
+
+
+def leader_ahead(outlook: Outlook, image: MetadataImage) -> tuple[float, float]:
+    """Returns how full node 3 is in five minutes, by the medians and by the upper values of its partitions."""
+    surveyed = of(image, outlook)
+    cpu = surveyed.resources[Goal.CPU]
+    median, upper = (replace(cpu, load=loads[0]) for loads in (cpu.expected.median, cpu.expected.upper))
+    return cpu.shown(median.used(surveyed.cluster))[2], cpu.shown(upper.used(surveyed.cluster))[2]
 
 
 SMALL_BATCHES = ([0.71, 0.63, 1.08], traffic(33, 90))
@@ -140,7 +147,7 @@ def test_plan_that_has_harmed_clients_is_not_tried_with_other_partitions_by_the_
 
 def test_calm_forecast_hides_no_present_overload() -> None:
     outlook = forecast(reported(LARGE_BATCHES), 0.2)
-    assert node_forecasts(outlook, HOT)[3].upper[0] == pytest.approx(2.0)
+    assert leader_ahead(outlook, HOT) == pytest.approx((2.0, 2.0))
     assert planned(outlook).moves[0].foreseen.minutes == 0
     assert demand_of(of(HOT, outlook)).uses["cpu"].soon > 2.4
 
@@ -148,17 +155,15 @@ def test_calm_forecast_hides_no_present_overload() -> None:
 def test_fixed_work_is_not_multiplied_with_the_traffic() -> None:
     image = three_nodes(1)
     calm, job = ([0.02] * 3, traffic(2, 1000)), ([0.08, 0.08, 0.12], traffic(100, 1000))
-    ahead = node_forecasts(forecast(reported(*[job] * 15, *[calm] * 30, image=image), 50), image)[3]
-    assert ahead.is_measured
-    assert ahead.median[0] == pytest.approx(0.12, abs=0.03)
+    median, _ = leader_ahead(forecast(reported(*[job] * 15, *[calm] * 30, image=image), 50), image)
+    assert median == pytest.approx(0.12, abs=0.03)
 
 
 def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     image = three_nodes(1)
     outlook = forecast(reported(([0.03, 0.03, 0.04], traffic(10, 1000)), image=image), 200)
-    ahead = node_forecasts(outlook, image)[3]
-    assert not ahead.is_measured
-    assert ahead.median[0] < 0.2 < 1 < ahead.upper[0]
+    median, upper = leader_ahead(outlook, image)
+    assert median < 0.2 < 1 < upper
     assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2
 
 
@@ -173,4 +178,4 @@ def test_new_controller_learns_the_costs_of_a_peak_hours_ago() -> None:
         collected.prepare().take(parse(pack(3, minute, Span(60, 1.2, {(TOPIC, 0): traffic(2, 1000)}))))
     outlook = collected.outlook(now_ms, image)
     assert outlook is not None
-    assert node_forecasts(forecast(outlook, 250), image)[3].median[0] == pytest.approx(0.6, abs=0.03)
+    assert leader_ahead(forecast(outlook, 250), image)[0] == pytest.approx(0.6, abs=0.03)
