@@ -44,7 +44,7 @@ def no_forecast(busy_minutes: int, problem: str) -> str:
 
 
 def calm(source: HotspotSource) -> str:
-    return f"none expected within 30 minutes, by {SOURCES[source]}"
+    return f"no hotspot is expected within 30 minutes, by {SOURCES[source]}"
 
 
 def hotspot_line(name: str, course: LoadCourse, rise: LoadRise, now_ms: int) -> str:

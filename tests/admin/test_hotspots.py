@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 
 import pytest
 from msgspec import convert
@@ -61,3 +62,14 @@ def test_finding_of_several_nodes_is_listed_once() -> None:
         GossipFinding(90, 3, "suspected", [2], "7.1"),
     ]
     assert joined_findings(findings) == [GossipFinding(20, 3, "suspected", [2, 1], "7.0"), findings[2]]
+
+
+def test_tiered_topic_shows_its_bytes_in_the_bucket() -> None:
+    with Cluster(1, {"remote.log.storage.system.enable": "true"}, console=True) as cluster:
+        where = ("-b", cluster.bootstrap_servers, "-o", "json")
+        admin("topic", "create", "orders", "--set", "remote.storage.enable=true", "--set", "segment.ms=1", *where)
+        deadline = time.monotonic() + 60
+        while not (row := json.loads(admin("tier", "usage", *where))[0])["bucket_bytes"]:
+            assert time.monotonic() < deadline, "no segment has reached the bucket"
+            admin("topic", "produce", "orders", "--value", "x" * 1000, *where)
+        assert 1000 < row["bucket_bytes"] <= row["disk_bytes"]

@@ -88,6 +88,15 @@ def test_history_that_is_handed_over_late_is_used() -> None:
     np.testing.assert_allclose(found.median[:, 0], [1000, 900_000, 900_000], rtol=0.05)
 
 
+def test_node_whose_clock_is_behind_does_not_make_the_forecaster_begin_anew() -> None:
+    forecaster = begun()
+    for minute in range(BEGIN, BEGIN + 30):
+        behind = bytes(build_batch([Record(0, 0, None, report(2, minute - 40, {1: 1000.0}), [])]))
+        assert forecaster(messages.pack(Take(minute * 60_000, behind))) == messages.NOTHING
+        if minute % 5 == 0:
+            foresee(forecaster, minute)
+
+
 def test_time_of_day_stays_right_after_a_node_was_down() -> None:
     forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
     tell(forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0)

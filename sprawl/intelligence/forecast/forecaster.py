@@ -7,6 +7,7 @@ no I/O. The node passes the time and stores the trees.
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from dataclasses import replace
 from typing import Final
 
@@ -44,8 +45,9 @@ _FEWEST: Final = 64
 _NOBODY: Final = -1
 _AHEAD: Final = 2
 """Minutes that a node's clock may be ahead."""
-_LATE_STEPS: Final = 3
-"""A report that is older than this is no delayed report, but history that a formerly single node hands over."""
+_LATE_REPORTS: Final = 10
+"""Most reports for processed steps that a delay or a wrong clock makes one node send between two forecasts. More are
+history that a formerly single node hands over."""
 _BYTES: Final = LoadMeasure.BYTES
 _BATCHES: Final = LoadMeasure.BATCHES
 _LOAD_ROWS: Final = {_BYTES: slice(0, 2), _BATCHES: slice(2, 4)}
@@ -166,19 +168,19 @@ class MeasureForecaster:
 
     @property
     def outdated(self) -> bool:
-        """True if history has arrived for steps that `online` processed long ago."""
-        return self.history.first_changed < self.looked_at - _LATE_STEPS
+        """True if history has arrived for steps that `online` has processed."""
+        return any(reports > _LATE_REPORTS for reports in self.history.late_reports.values())
 
     def foresee(self, last: int, trees: Trees | None) -> Expectation | None:
-        """Returns None while too little is known."""
+        """Returns None while too little is known. Begins anew if the history has changed, or the clock went back."""
         history = self.history
-        if self.online is None or self._generation != history.generation or self.outdated:
+        if self.online is None or self._generation != history.generation or self.outdated or last < self.looked_at:
             self.online = Online(history.room, self._grid, self.shipped)
             past = range(max(history.span.start, last - self._grid.history), last) if history.span else range(0)
             self.online.warm(history.values(past), past)
             self._generation = history.generation
             self.looked_at = last - 1
-        history.first_changed = last
+        history.mark_processed(last)
         seconds = self._grid.step_seconds
         retrained = trees is not self.online.trees
         self.online.trees = trees
@@ -232,8 +234,9 @@ class History:
         self.keys: list[TopicIdPartition] = []
         """The partition of each row."""
         self.generation = 0
-        self.first_changed = 0
-        """The earliest step that got a report since the reader set this field."""
+        self._processed = -1
+        self.late_reports: Counter[int] = Counter()
+        """Reports for processed steps since `mark_processed`, by node."""
         self._rows: dict[TopicIdPartition, int] = {}
         self._leader = np.full(_FEWEST, _NOBODY, dtype=np.int64)
         self._sums = np.zeros((_FEWEST, grid.history), dtype=np.float32)
@@ -255,6 +258,10 @@ class History:
             return range(0)
         return range(max(self._oldest, self._newest - self._grid.history + 1), self._newest + 1)
 
+    def mark_processed(self, step: int) -> None:
+        self._processed = step
+        self.late_reports.clear()
+
     def take(self, report: LoadReport, now_minute: int) -> None:
         minute, node, step = report.minute, report.node, report.minute // self._minutes
         before, was_idle = self._last_minutes.get(node, (-1, False))
@@ -262,7 +269,7 @@ class History:
             return
         self._last_minutes[node] = minute, not report.load.any()
         self._advance(step)
-        self.first_changed = min(self.first_changed, step)
+        self.late_reports[node] += step <= self._processed
         rows = self._rows_of(report)
         kept, column = rows != _NOBODY, step % self._grid.history
         rows, leads = rows[kept], report.leads[kept]
