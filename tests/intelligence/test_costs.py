@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -19,7 +20,7 @@ from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.picture import ClusterLoad
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
-from sprawl.intelligence.scaling.advice import demand_of
+from sprawl.intelligence.scaling.advice import ScalingRules, Sizing, demand_of
 from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.metrics import Registry
 from sprawl_protocol.records import Record, build_batch
@@ -165,6 +166,11 @@ def test_traffic_far_beyond_the_past_gives_a_range_and_no_alert() -> None:
     median, upper = leader_ahead(outlook, image)
     assert median < 0.2 < 1 < upper
     assert ExpectedLoadMetrics(Registry(), lambda: outlook, lambda: image).hottest()["t", 0] < 0.2
+    sizing = Sizing()
+    *_, advice = [sizing.look(300.0 * look, demand_of(of(image, outlook)), ScalingRules()) for look in range(3)]
+    assert advice is not None
+    assert advice.nodes == 3
+    assert re.match(r"3 to \d+ nodes are needed: the expected traffic is far beyond", advice.reason)
 
 
 def test_new_controller_learns_the_costs_of_a_peak_hours_ago() -> None:

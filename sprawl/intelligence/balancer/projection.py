@@ -15,6 +15,7 @@ this saving when it moves to a node that leads little (`NodeResource.gathered`).
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -80,6 +81,8 @@ class NodeResource:
     """[partition]: the part by which the usage grows on all replicas, if the leadership leaves a full node."""
     shown: Callable[[Array], Array] = np.asarray
     """Converts the used part of a node to the figure that the node would report."""
+    reach: float = math.inf
+    """Usage of one partition up to which costs are measured. A median stops there, and its upper value is a guess."""
 
     def used(self, cluster: ClusterArrays) -> Array:
         """Returns `[node]`: the present usage, as a part of the capacity."""

@@ -10,7 +10,7 @@ from sprawl.intelligence.balancer.moves import Goal
 from sprawl.intelligence.balancer.survey import ClusterSurvey
 
 _ALONE: Final = 0.7
-"""Part of a node from which one partition is too large to be placed well."""
+"""Part of a node from which one partition is too large to be placed well. An emptier node needs no remedy."""
 _MOSTLY: Final = 0.7
 """Part of a topic's work from which its batches or its reads count as the cause."""
 
@@ -22,7 +22,10 @@ def remedy_for(survey: ClusterSurvey) -> str:
         return ""
     peak = np.maximum(resource.load, resource.expected.median.max(axis=0))
     work = peak[:, None] * cluster.shares(resource.follower) / resource.capacity
-    work = work[:, int(np.where(cluster.alive, resource.fixed + work.sum(axis=0), -1.0).argmax())]
+    used = np.where(cluster.alive, resource.fixed + work.sum(axis=0), 0.0)
+    if used.max() < _ALONE:
+        return ""  # another resource is short
+    work = work[:, int(used.argmax())]
     topics, numbers = np.unique([topic for topic, _ in survey.names], return_inverse=True)
     costliest = int(np.bincount(numbers, work).argmax())
     work, topic = np.where(numbers == costliest, work, 0.0), topics[costliest]

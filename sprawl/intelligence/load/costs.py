@@ -126,7 +126,14 @@ class LoadCosts:
             costs |= dict.fromkeys(missing, tuple(np.median(list(costs.values()), axis=0)))
         fixed, factor = np.array([costs[node] for node in nodes]).T
         return NodeResource(
-            expected, load, 1 / factor, self._follower_part(*peak), fixed, self._gathered(*peak), fullness_from
+            expected,
+            load,
+            1 / factor,
+            self._follower_part(*peak),
+            fixed,
+            self._gathered(*peak),
+            fullness_from,
+            self.reach,
         )
 
     def _follower_part(self, size: Array, batches: Array) -> Array:

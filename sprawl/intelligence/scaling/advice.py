@@ -17,7 +17,7 @@ import numpy as np
 
 from sprawl.intelligence.balancer.cluster import NOBODY, ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal
-from sprawl.intelligence.balancer.projection import NodeResource, Sums
+from sprawl.intelligence.balancer.projection import Expected, NodeResource, Sums
 from sprawl.intelligence.balancer.remedies import remedy_for
 from sprawl.intelligence.balancer.survey import ClusterSurvey
 from sprawl.intelligence.load.picture import Past
@@ -44,6 +44,8 @@ class Use:
     """Usage of each node without traffic. It is no part of `now` and `soon`, because a new node has it too."""
     by_replicas: float = 0.0
     """Part of the usage that stays with a replica. The other nodes do not take it over from a node that is down."""
+    guess: float | None = None
+    """`soon` if costs grew on in proportion, for traffic far beyond any that nodes have carried; otherwise None."""
 
     def nodes_for(self, use: float, full: float, away: int) -> int:
         """Returns the fewest nodes that carry `use` below `full`, while `away` of them are down."""
@@ -129,7 +131,7 @@ class Sizing:
         current = max(current, min(demand.replicas, rules.most))
         wanted, which = max((use.nodes_for(use.soon, FULL, away), name) for name, use in demand.uses.items())
         needed = min(max(wanted, least), rules.most)
-        spare = max(enough(use, use.soon, SPARE) for use in demand.uses.values())
+        spare = max(enough(use, use.guess or use.soon, SPARE) for use in demand.uses.values())
         later = max((hours[hour] for hour in HOURS[:2] if hour in hours), default=0)
         self._rising = self._rising + is_regular if needed > current else 0
         if max(spare, later) >= current or not demand.known:
@@ -193,6 +195,9 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
         return f"{current} nodes were needed not long ago"
     if not demand.known:
         return f"{_counted(current)} enough for the disks; the load is not known yet"
+    guesses = (use.nodes_for(use.guess, FULL, int(demand.replicas > 1)) for use in demand.uses.values() if use.guess)
+    if (most := max(guesses, default=0)) > current:
+        return f"{current} to {most} nodes are needed: the expected traffic is far beyond any that was measured"
     if demand.fullest > FULL:
         return f"{_counted(current)} enough only with an even load: one is {demand.fullest:.0%} full"
     return f"{_counted(current)} enough"
@@ -217,11 +222,17 @@ def demand_of(survey: ClusterSurvey) -> Demand:
 def _use_of(cluster: ClusterArrays, resource: NodeResource) -> Use:
     one = 1 / float((1 / resource.capacity[cluster.alive]).mean())
     everywhere = cluster.shares(resource.follower).sum(axis=1, keepdims=True)
-    sums = Sums.of(resource.expected, everywhere)
     now = float(resource.load @ everywhere[:, 0])
-    soon = max(now, float((sums.median + sums.spread()).max()))
+
+    def highest(expected: Expected) -> float:
+        sums = Sums.of(expected, everywhere)
+        return max(now, float((sums.median + sums.spread()).max())) / one
+
+    median, upper = resource.expected.median, resource.expected.upper
+    is_beyond = bool((median >= 0.999 * resource.reach).any() and median.any())
+    soon = highest(Expected(median, np.minimum(upper, np.maximum(resource.reach, median))))
     peak = np.maximum(resource.load, resource.expected.median.max(axis=0))
     total = float(peak @ everywhere[:, 0])
     by_replicas = 1 - float((peak * (1 - resource.follower)).sum()) / total if total else 0.0
     fixed = float(np.broadcast_to(resource.fixed, cluster.alive.shape)[cluster.alive].mean())
-    return Use(now / one, soon / one, fixed, by_replicas)
+    return Use(now / one, soon, fixed, by_replicas, highest(resource.expected) if is_beyond else None)
