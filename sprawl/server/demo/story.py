@@ -60,8 +60,8 @@ _LIGHTGBM: Final = (HotspotSource.TRAINED, HotspotSource.BLEND, HotspotSource.SH
 _SALE_BYTES: Final = 0.8 * FIRST_NODES * BATCHES_A_SECOND * SALE_RECORDS * RECORD_BYTES
 """Bytes per second, in and out, from which a partition's report covers most of a minute of the sale."""
 _STEP_MINUTES: Final = 5
-_LEAD_MINUTES: Final = 3
-"""Minutes from the last whole minute to the earliest sale: one until the first reports, two to learn and to move."""
+_LEAD_MINUTES: Final = 4
+"""Minutes from the last whole minute to the earliest sale: one until the first reports, three to learn and to move."""
 _PATIENCE: Final = 420.0
 _WIDTH: Final = 110
 
