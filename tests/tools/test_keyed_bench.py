@@ -32,6 +32,14 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
     assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.25** | inf **misses 2** | 0.50 | 0.50 |")
 
 
+def test_the_chart_has_a_point_for_each_rate_that_a_broker_keeps():
+    report = KeyedReport()
+    for rate, consumed in ((1000, 5), (2000, 9), (4000, math.inf)):
+        report.add(KeyedLoad(rate), "Sprawl", KeyedResult(1, 1, consumed, 1, 1, 1, 1))
+    report.add(KeyedLoad(partitions=1000), "Sprawl", KeyedResult(1, 1, 1, 1, 1, 1, 1))
+    assert report.chart().count("<circle") == 2
+
+
 def test_a_consumer_is_as_late_as_its_slowest_partition():
     ends = [(1.0, [0, 0]), (2.0, [5, 5]), (3.0, [9, 9])]
     positions = [(0.5, [0, 0]), (2.1, [9, 4]), (4.5, [9, 5])]

@@ -21,7 +21,7 @@ from tools.bench.kafka_dist import KafkaDist, obtain
 from tools.bench.sprawl_server import SprawlServer
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
-from tools.bench.versus_kafka.keyed_report import CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
+from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
 from tools.certificates import Authority
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 from tools.ports import free_port
@@ -29,6 +29,9 @@ from tools.ports import free_port
 LOADS: Final = {
     "java": KeyedLoad(),
     "java-20000": KeyedLoad(rate=20_000),
+    "java-flood": KeyedLoad(rate=30_000, partitions=96, producers=8, size=300),
+    "librdkafka-flood": KeyedLoad(rate=15_000, client=LIBRDKAFKA, partitions=96, consumers=2, size=300),
+    "1000-partitions-flood": KeyedLoad(rate=20_000, partitions=1000, size=300),
     "librdkafka": KeyedLoad(rate=5000, client=LIBRDKAFKA),
     "12-partitions": KeyedLoad(partitions=12),
     "50-producers": KeyedLoad(producers=50),
@@ -39,6 +42,7 @@ LOADS: Final = {
 }
 HIGHEST: Final = "highest"
 """Names the search for the highest rate of the first load."""
+_SPRAWLS: Final = (SPRAWL, BESIDE)
 _HOST: Final = "127.0.0.1"
 _GRACE_SECONDS: Final = 10.0
 _SPRAWL_WARM_SECONDS: Final = 10.0
@@ -84,7 +88,7 @@ class KeyedComparison:
 
     def run(self, names: Sequence[str]) -> None:
         """Starts the brokers once for all loads on one node, and once for all loads on three."""
-        loads = [self._at_chosen_rate(LOADS[name]) for name in names if name != HIGHEST]
+        loads = [load for name in names if name != HIGHEST for load in self._at_chosen_rates(name)]
         sizes = {load.replicas for load in loads} | ({1} if HIGHEST in names else set())
         with (
             closing(KeyedClients.java(self._dist, "KeyedLatency")) as java,
@@ -94,14 +98,18 @@ class KeyedComparison:
             for nodes in sorted(sizes):
                 fitting = [load for load in loads if load.replicas == nodes]
                 with self._brokers(nodes, tls=any(load.tls for load in fitting)) as brokers:
-                    self._warm(brokers, fitting[0] if fitting else self._at_chosen_rate(KeyedLoad()))
+                    self._warm(brokers, fitting[0] if fitting else KeyedLoad())
                     for load in fitting:
                         self._compare(brokers, load)
                     if nodes == 1 and HIGHEST in names:
                         self._search(brokers)
 
-    def _at_chosen_rate(self, load: KeyedLoad) -> KeyedLoad:
-        return replace(load, rate=self._options.rate or load.rate)
+    def _at_chosen_rates(self, name: str) -> list[KeyedLoad]:
+        """A name may end with its own rates, as `java:5000,10000`."""
+        name, _, own_rates = name.partition(":")
+        load = LOADS[name]
+        rates = map(int, own_rates.split(",")) if own_rates else [self._options.rate or load.rate]
+        return [replace(load, rate=rate) for rate in rates]
 
     @contextmanager
     def _brokers(self, nodes: int, *, tls: bool) -> Iterator[list[Contender]]:
@@ -110,6 +118,12 @@ class KeyedComparison:
         brokers = [Contender(SPRAWL, sprawl)]
         if tls:
             sprawl.settings |= self._tls_listener(SPRAWL, f"PLAINTEXT://{sprawl.bootstrap}")
+        if self._options.beside is not None:
+            other = SprawlServer(self._directory / f"beside-{nodes}", nodes=nodes)
+            other.program = self._options.beside
+            brokers.append(Contender(BESIDE, other))
+            if tls:
+                other.settings |= self._tls_listener(BESIDE, f"PLAINTEXT://{other.bootstrap}")
         if not self._options.sprawl_only:
             kafka = KafkaCluster(self._dist, self._directory / f"kafka-{nodes}", nodes)
             brokers.insert(0, Contender(f"Kafka {self._dist.version}", kafka))
@@ -120,7 +134,7 @@ class KeyedComparison:
         with ExitStack() as stack:
             for broker in brokers:
                 # A clean stop of Kafka's quorum takes half a minute, and the data is not needed again.
-                stack.callback(broker.server.stop if broker.name == SPRAWL else broker.server.kill)
+                stack.callback(broker.server.stop if broker.name in _SPRAWLS else broker.server.kill)
                 broker.server.start(wait=False)
             for broker in brokers:
                 broker.server.wait_ready()
@@ -134,7 +148,7 @@ class KeyedComparison:
 
     def _warm(self, brokers: Sequence[Contender], load: KeyedLoad) -> None:
         for broker in brokers:
-            seconds = min(self._options.warm, _SPRAWL_WARM_SECONDS) if broker.name == SPRAWL else self._options.warm
+            seconds = min(self._options.warm, _SPRAWL_WARM_SECONDS) if broker.name in _SPRAWLS else self._options.warm
             with broker.topic(load.partitions, load.replicas) as topic:
                 self._measure(broker, topic, load, seconds, "warm-up")
 
@@ -144,7 +158,7 @@ class KeyedComparison:
         with ExitStack() as stack:
             topics = {broker: stack.enter_context(broker.topic(load.partitions, load.replicas)) for broker in brokers}
             for broker in brokers:
-                compiles_tls = load.tls and broker.name != SPRAWL
+                compiles_tls = load.tls and broker.name not in _SPRAWLS
                 self._measure(broker, topics[broker], load, self._options.warm / (3 if compiles_tls else 15), "warm-up")
             for number in range(1, self._options.rounds + 1):
                 for broker in brokers if number % 2 else reversed(brokers):
@@ -200,7 +214,12 @@ def _progress(text: str) -> None:
 def main() -> None:
     names = [*LOADS, HIGHEST]
     parser = argparse.ArgumentParser(prog="versus_kafka.keyed", description=__doc__)
-    parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"any of {', '.join(names)} (default: all)")
+    parser.add_argument(
+        "loads",
+        nargs="*",
+        metavar="LOAD",
+        help=f"any of {', '.join(names)} (default: all); `java:5000,10000` names rates",
+    )
     parser.add_argument("--rounds", type=int, default=6, help="counted rounds of each load")
     parser.add_argument("--seconds", type=float, default=5.0, help="counted seconds of a round")
     parser.add_argument("--searches", type=int, default=3, help="searches for the highest rate")
@@ -208,10 +227,14 @@ def main() -> None:
     parser.add_argument("--rate", type=int, help="records a second for all loads, and for the first try of a search")
     parser.add_argument("--sprawl-only", action="store_true", help="no Kafka: to profile Sprawl under the same loads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for Sprawl")
+    parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="also measure the `sprawl` of another version")
+    parser.add_argument(
+        "--chart", type=Path, help="draw the latency of the loads with several rates into this SVG file"
+    )
     parser.add_argument("--json", type=Path, help="write the figures of all rounds to this file")
     parser.add_argument("--directory", type=Path, help="where the brokers keep their data (default: the system's)")
     options = parser.parse_args()
-    if unknown := set(options.loads) - set(names):
+    if unknown := {name.partition(":")[0] for name in options.loads} - set(names):
         parser.error(f"unknown loads: {', '.join(sorted(unknown))}; there are: {', '.join(names)}")
     with tempfile.TemporaryDirectory(prefix="keyed-", dir=options.directory) as directory:
         comparison = KeyedComparison(options, obtain(), Path(directory))
@@ -219,6 +242,8 @@ def main() -> None:
             comparison.run(options.loads or names)
         finally:  # an interrupted run keeps the rounds that it has finished
             print(comparison.report.markdown())
+            if options.chart:
+                options.chart.write_text(comparison.report.chart())
             if options.json:
                 options.json.write_text(comparison.report.json() + "\n")
 

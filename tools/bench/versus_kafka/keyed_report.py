@@ -6,13 +6,15 @@ import json
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from statistics import median
 from typing import Final
 
+from tools.chart import Point, log_charts
 from tools.keyed.load import KeyedLoad, KeyedResult
 
 SPRAWL: Final = "Sprawl"
+BESIDE: Final = "the other version"
 CONSUMED_WITHIN_MS: Final = 250
 _COLUMNS: Final = {
     "acknowledged_p50": "until acknowledged, ms",
@@ -52,7 +54,7 @@ class KeyedReport:
     def markdown(self) -> str:
         tables = (
             _table(["load", "broker", *_COLUMNS.values()], self._figure_rows()),
-            _table(["Sprawl / Kafka", *_COLUMNS.values()], self._ratio_rows()),
+            _table(["Sprawl against", *_COLUMNS.values()], self._ratio_rows()),
             _table(
                 ["broker", f"most records a second, 99% consumed within {CONSUMED_WITHIN_MS} ms"],
                 ([broker, _with_range(rates)] for broker, rates in self._highest.items()),
@@ -68,6 +70,16 @@ class KeyedReport:
         ]
         return json.dumps({"loads": rounds, "highest": self._highest}, indent=2)
 
+    def chart(self) -> str:
+        """Draws the median until consumed against the rate. A line ends where its broker falls behind."""
+        charts: dict[KeyedLoad, dict[str, list[Point]]] = defaultdict(lambda: defaultdict(list))
+        for load in sorted(self._rounds, key=lambda load: load.rate):
+            for broker, results in sorted(self._rounds[load].items(), reverse=True):
+                if broker != BESIDE and (latency := median(_column(results, "consumed_p50"))) < math.inf:
+                    charts[replace(load, rate=0)][broker].append((load.rate, latency))
+        curves = {load.client: lines for load, lines in charts.items() if any(len(line) > 1 for line in lines.values())}
+        return log_charts("Median milliseconds until a record is consumed", "records a second", curves)
+
     def _figure_rows(self) -> Iterator[list[str]]:
         for load, brokers in self._rounds.items():
             for place, (broker, results) in enumerate(brokers.items()):
@@ -76,9 +88,11 @@ class KeyedReport:
 
     def _ratio_rows(self) -> Iterator[list[str]]:
         for load, brokers in self._rounds.items():
-            if len(brokers) == 2:
-                kafka = next(results for broker, results in brokers.items() if broker != SPRAWL)
-                yield [_title(load), *(_ratio(brokers[SPRAWL], kafka, name, _aims(load)) for name in _COLUMNS)]
+            for broker, results in brokers.items():
+                if broker != SPRAWL and SPRAWL in brokers:
+                    aims = {} if broker == BESIDE else _aims(load)
+                    ratios = (_ratio(brokers[SPRAWL], results, name, aims) for name in _COLUMNS)
+                    yield [f"{broker}: {_title(load)}", *ratios]
 
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
@@ -103,8 +117,8 @@ def _column(results: Sequence[KeyedResult], name: str) -> list[float]:
     return [getattr(result, name) for result in results]
 
 
-def _ratio(sprawl: Sequence[KeyedResult], kafka: Sequence[KeyedResult], name: str, aims: Mapping[str, float]) -> str:
-    divisor = median(_column(kafka, name))
+def _ratio(sprawl: Sequence[KeyedResult], other: Sequence[KeyedResult], name: str, aims: Mapping[str, float]) -> str:
+    divisor = median(_column(other, name))
     if not 0 < divisor < math.inf:
         return "unknown"
     ratio = median(_column(sprawl, name)) / divisor
