@@ -81,6 +81,8 @@ class ReplicaCensus:
         """Partitions that depend on another host until this host has caught up."""
         self.only_copies: Counter[frozenset[int]] = Counter()
         """Partitions that grow to further hosts, and are in sync on this host alone."""
+        self.second_copies: Counter[frozenset[int]] = Counter()
+        """Partitions that grow beyond two replicas, and are in sync on this host and one other."""
         self._homes = [broker for broker in sorted(image.brokers) if weight_of(image, broker) > 0]
         self._joining = [broker for broker in self._homes if RAMP in image.config(ConfigKind.BROKER, str(broker))]
 
@@ -95,7 +97,10 @@ class ReplicaCensus:
                 self.held[broker] += 1
                 self.widest[broker] = max(self.widest[broker], width)
             if rules.diskless_hosts is None:
-                if wanted_replicas is not None and (coming := self._coming(move, wanted_replicas(topic))):
+                wanted = 0 if wanted_replicas is None else wanted_replicas(topic)
+                if wanted > 2 >= len(move.original) and len(holders := self._hosts_among(partition.isr)) == 2:
+                    self.second_copies.update(holders)
+                if wanted_replicas is not None and (coming := self._coming(move, wanted)):
                     move = move.to((*move.target, *coming))
                 self._add(move, self.active.intersection(partition.isr), rules.min_isr(move.replicas))
             if number % _PARTITIONS_A_TURN == 0:

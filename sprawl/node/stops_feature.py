@@ -68,6 +68,9 @@ class StopsFeature(NodeFeature):
         census = await self._census()
         if self._id not in census.hosts or self._metadata.endpoints.isolation.serves_nothing:
             return StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
+        # A node that may be fenced cannot know whether the other copy has become the only one.
+        if census.second_copies[census.hosts[self._id]] and not self._is_current(census):
+            return StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
         return _answer(self._judge(census).availability_obstacle(self._id))
 
     async def may_stop(self) -> StopAnswer:

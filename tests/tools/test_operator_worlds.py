@@ -14,6 +14,10 @@ def test_world_keeps_the_promises_of_its_plans(seed: int) -> None:
     assert outcome.done
 
 
+def test_a_second_machine_that_was_cut_off_allows_no_eviction_of_the_first() -> None:
+    assert not run_story(1036).problem
+
+
 def test_every_bug_can_be_planted() -> None:
     for mutant in OPERATOR_MUTANTS:
         with planted(mutant):
