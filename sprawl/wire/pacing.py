@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from math import inf
+from math import fsum, inf
 from typing import Final
 
 from sprawl.reporting.producer_traffic import FULL_BATCH_BYTES
@@ -214,4 +214,4 @@ class Pacer:
 def _typical_cost(producers: list[ProducerPace]) -> float:
     """Returns the mean cost of the clients, weighted by cost, so that many quiet ones do not lower it."""
     costs = [pace.cost for pace in producers if not pace.is_relay]
-    return sum(cost * cost for cost in costs) / sum(costs) if any(costs) else 0.0
+    return fsum(cost * cost for cost in costs) / fsum(costs) if any(costs) else 0.0
