@@ -106,6 +106,12 @@ def test_prices_are_learned_from_history() -> None:
     assert fit.prices[3] == pytest.approx(300e-6, rel=0.2), "twice the usual price"
 
 
+def test_minutes_in_which_a_node_fell_behind_do_not_lower_the_prices() -> None:
+    calm, peak = ([0.04, 0.04, 0.32], traffic(1, 270, readers=36)), ([0.15, 0.15, 2.0], traffic(6, 270, readers=36))
+    outlook = forecast(reported(*[peak] * 20, *[calm] * 40), 6)
+    assert outlook.expected[Goal.CPU].median[0].sum() == pytest.approx(1.8, abs=0.2)
+
+
 def test_slower_node_gets_its_own_factor() -> None:
     costs = reported(([0.8, 0.4, 0.7], traffic(8, 400_000))).costs
     assert costs is not None

@@ -53,6 +53,9 @@ _REACH: Final = 4.0
 """Multiple of the most traffic so far up to which the prices are trusted."""
 _QUEUE_GROWTH: Final = 5.0
 _MOST_FULL: Final = 2.0
+_BEHIND_WORK: Final = 1.15
+_BEHIND_WEIGHT: Final = 1e-4
+"""Weight of a past report from `_BEHIND_WORK` on. A node that falls behind cannot tell how much work it has."""
 _GATHERED_BATCH: Final = 1.9
 """Part by which batches get costlier when they leave a full leader, with the fetches that they cause."""
 _LONE_BATCH_BYTES: Final = 100_000.0
@@ -185,10 +188,12 @@ class _Moments:
     most: float
     """Most traffic in a minute, at its usual prices."""
 
-    def plus(self, minute: NodeMinute) -> _Moments:
+    def plus(self, minute: NodeMinute, weight: float = 1.0) -> _Moments:
         usual = minute.traffic * _USUAL_PRICES
         row = np.hstack([1.0, usual, minute.work])
-        return _Moments(_FADING * self.sums + np.outer(row, row), max(_FADING**0.1 * self.most, float(usual.sum())))
+        return _Moments(
+            _FADING * self.sums + weight * np.outer(row, row), max(_FADING**0.1 * self.most, float(usual.sum()))
+        )
 
     def weighted(self) -> Array:
         return np.asarray(self.sums * min(1.0, _MOST_REPORTS / self.sums[0, 0]) / _NOISE**2)
@@ -202,7 +207,8 @@ class CostModel:
         self._history: dict[int, _Moments] = {}
 
     def learn(self, node: int, minute: NodeMinute) -> None:
-        self._history[node] = self._history.get(node, _NO_REPORTS).plus(minute)
+        weight = _BEHIND_WEIGHT if minute.work >= _BEHIND_WORK else 1.0
+        self._history[node] = self._history.get(node, _NO_REPORTS).plus(minute, weight)
 
     def forget(self, node: int) -> None:
         self._history.pop(node, None)
