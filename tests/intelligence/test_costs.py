@@ -113,9 +113,16 @@ def test_minutes_in_which_a_node_fell_behind_do_not_lower_the_prices() -> None:
 
 
 def test_slower_node_gets_its_own_factor() -> None:
-    costs = reported(([0.8, 0.4, 0.7], traffic(8, 400_000))).costs
+    calm, busy = ([0.12, 0.07, 0.11], traffic(1, 400_000)), ([0.8, 0.4, 0.7], traffic(8, 400_000))
+    costs = reported(*[calm, busy] * 15).costs
     assert costs is not None
     assert costs.nodes[1].factor > 1.6 * costs.nodes[2].factor
+
+
+def test_extra_work_of_the_controller_does_not_raise_its_prices() -> None:
+    costs = reported(([0.30, 0.23, 1.9], MANY_READERS[1])).costs
+    assert costs is not None
+    assert costs.nodes[1].factor == pytest.approx(costs.nodes[2].factor, abs=0.05)
 
 
 def test_small_batches_stay_on_their_full_leader_and_the_producers_are_named() -> None:

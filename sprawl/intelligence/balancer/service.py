@@ -141,7 +141,8 @@ class BalancerService:
             verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
             if verdict is not None:
                 await self._judge(verdict)
-        has_first_loads = self.last is not None and self.last.outlook is None and self.outlook() is not None
+        last = self.last
+        has_first_loads = last is not None and not last.survey.resources and self.outlook() is not last.outlook
         if self._watch.is_urgent or verdict is not None or has_first_loads:
             await self._step(is_regular=False)
 

@@ -37,8 +37,10 @@ _FACTOR_DOUBT: Final = 5.0
 """Machines, CPU limits and clients change all prices by up to this multiple."""
 _PRICE_DOUBT: Final = 0.3
 """Deviation of one price from its usual proportion to the others."""
-_NODE_DOUBT: Final = 0.2
+_NODE_DOUBT: Final = 0.1
 """Deviation of one node's prices from those of the cluster."""
+_NODE_FIXED_DOUBT: Final = 0.1
+"""Deviation of one node's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
 _NOISE: Final = 0.03
 """Error of one report."""
 _LEAST_PART: Final = 0.05
@@ -47,7 +49,7 @@ _FADING: Final = 0.5 ** (1 / 1440)
 """Weight that history keeps with each further report of its node: half after a day."""
 _MOST_REPORTS: Final = 60.0
 """Weight of a node's whole history. Its minutes repeat each other's errors, so more of them prove no more."""
-_TELLING_WORK: Final = 0.2
+_TELLING_WORK: Final = 0.4
 """Below this work, a node's deviation from the model counts rather as fixed than as the price of its traffic."""
 _REACH: Final = 4.0
 """Multiple of the most traffic so far up to which the prices are trusted."""
@@ -228,7 +230,7 @@ class CostModel:
         prices = multiples * _USUAL_PRICES
         nodes: dict[int, NodeCost] = {}
         for node, moments in known.items():
-            own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_FIXED_DOUBT, _NODE_DOUBT])
+            own = _fitted(_at_prices(moments.weighted(), multiples), [fixed, 1.0], [_NODE_FIXED_DOUBT, _NODE_DOUBT])
             nodes[node] = NodeCost(*own.tolist())
         return CostFit(nodes, prices, _REACH * factor * max(moments.most for moments in known.values()))
 
