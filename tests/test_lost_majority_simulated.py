@@ -20,9 +20,9 @@ from sprawl.objects.opening import open_store
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.server.recover_quorum import describe, recover_nodes
-from sprawl.server.recovery.bucket import former_backup
 from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
+from sprawl.tiers.former_objects import former_backup
 from sprawl.tiers.verify_bucket import release_former_objects
 from sprawl_protocol import messages
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
@@ -310,7 +310,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         with pytest.raises(RecoveryRefusedError, match="the bucket cannot be read"):
             await disaster.command()
         tier.come_back()
-        with pytest.raises(RecoveryRefusedError, match=r"created, changed or deleted later: late.*cluster restore"):
+        with pytest.raises(RecoveryRefusedError, match=r"loses these topics .*: late.*cluster restore"):
             await disaster.command()
         store = await tier.open("", runtime)
 
@@ -327,8 +327,8 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         assert await restorable(former_backup(last_recovery_id(disaster.image))) == before > [0]
         (former,) = disaster.survivor.node.services.tiers.service.former.values()
         kept = await release_former_objects(store, execute=True)
-        assert former.listed == kept
-        (unknown,) = (row.prefix for row in kept if "unknown topic" in row.content)
+        assert [row.prefix for row in former.listed] == [row.prefix for row in kept]
+        (unknown,) = (row.prefix for row in kept if row.content == "late-0")
         await until(lambda: not former.listed and not any(name.startswith(unknown) for name in tier.bucket.names()))
         await disaster.check_records()
 

@@ -21,9 +21,9 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
-from sprawl.server.recovery.bucket import former_backup
 from sprawl.server.recovery.plan import RecoveryPlan, plan_recovery, recover
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError, stopped_nodes
+from sprawl.tiers.former_objects import former_backup
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import CONNECT_SECONDS, REFUSED_COOL_DOWN
 from sprawl_protocol.identifiers import text_of

@@ -38,6 +38,11 @@ IsUsed = Callable[[UUID, int, str], bool]
 """Takes topic, partition and id of a segment."""
 
 
+def former_backup(recovery_id: str) -> str:
+    """Returns the cluster id under which a recovery keeps the former cluster's backup."""
+    return f"before-{recovery_id}"
+
+
 async def note_inherited(store: ObjectStore, recovery_id: str, ids: Iterable[str]) -> None:
     """Raises `StoreError`."""
     await store.put(_INHERITED.format(recovery_id), json.dumps(sorted(ids)).encode())

@@ -12,6 +12,7 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -24,7 +25,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
 from sprawl.tiers.backup_reading import Backup, read_backup
-from sprawl.tiers.former_objects import FormerObjects, release
+from sprawl.tiers.former_objects import FormerObjects, former_backup, release
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import ROOT
@@ -115,9 +116,10 @@ async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[K
     backup = await read_backup(store)
     former = await _former_objects(store, backup)
     used = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
-    kept = await former.summary(
-        {topic.id: topic.name for topic in backup.cluster.topics}, lambda _, __, id_: id_ in used
-    )
+    topics = list(backup.cluster.topics)
+    with suppress(NoBackup):  # a restore loses no topic, and keeps no such backup
+        topics += (await read_backup(store, former_backup(former.recovery_id()))).cluster.topics
+    kept = await former.summary({topic.id: topic.name for topic in topics}, lambda _, __, id_: id_ in used)
     if execute and former.recovery_id():
         await release(store, former.recovery_id())
     return kept

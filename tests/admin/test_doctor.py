@@ -497,3 +497,10 @@ def test_advised_replicas_leave_one_to_spare(brokers: int, least: int) -> None:
 def test_the_start_command_of_an_older_node_with_a_hidden_secret_is_not_offered_to_copy() -> None:
     finding, *_ = found(replace(WELL, fenced=(3,), starts={3: "sprawl start --set ssl.key.password=(hidden)"}))
     assert (finding.command, "ssl.key.password=(hidden)" in finding.step) == (None, True)
+
+
+def test_a_diskless_topic_needs_no_second_replica():
+    place = placed(replicas=(1,))
+    own = {"diskless.enable": "true", "min.insync.replicas": "2"}
+    facts = replace(WELL, placed=(place,), settings={place.topic: own})
+    assert not [finding for finding in found(facts) if finding.check == "settings" and finding.level is not Level.OK]

@@ -254,7 +254,7 @@ def _restore_facts(report: RestoreReport) -> Cells:
         "backup_written": report.backup_written,
         "known_until": report.known_until,
         "complete_until": report.complete_until,
-        "topics_without_backup": report.topics_without_backup,
+        "topics_without_backup": ", ".join(report.topics_without_backup),
         "topics": report.topics,
         "groups": report.groups,
         "unreadable_group_records": report.unreadable_group_records,

@@ -113,8 +113,9 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
 
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)
-    done = "released: the next sweep deletes them" if yes else "nothing was changed; --yes lets the cluster delete them"
-    typer.echo(done if kept else "no objects of a former cluster are kept", err=True)
+    sweep = "the cluster deletes released objects at its next sweep, within two hours by default"
+    done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete them"
+    typer.echo(done if kept else f"no objects of a former cluster wait for a release; {sweep}", err=True)
 
 
 async def _url(session: Session) -> str:

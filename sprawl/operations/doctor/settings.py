@@ -23,6 +23,7 @@ from sprawl.operations.doctor.kinds import (
     ProblemKind,
     topics_of,
 )
+from sprawl.operations.doctor.outages import DISKLESS
 
 GROW_COMMAND: Final = "sprawl-admin topic grow --yes"
 _PAGE: Final = "operations.md#a-setting-is-at-risk"
@@ -94,7 +95,8 @@ def _topic_settings(facts: Facts) -> Iterator[Finding]:
     growing = growing_topics(facts)
     widths: dict[str, int] = {}
     for place in facts.placed:
-        if place.topic not in growing:
+        is_in_bucket = facts.settings.get(place.topic, {}).get(DISKLESS) == "true"
+        if place.topic not in growing and not is_in_bucket:
             widths[place.topic] = min(len(place.replicas), widths.get(place.topic, len(place.replicas)))
     is_one_machine = len(set(facts.machines.values())) == 1
     alone = sorted(topic for topic, width in widths.items() if width == 1 and len(facts.active) > 1)

@@ -27,6 +27,7 @@ from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.backups import cluster_body
 from sprawl.tiers.catalog import Catalog, SegmentState
 from sprawl.tiers.catalog_repair import better_chain, chain_of, chain_records, journal_records
+from sprawl.tiers.former_objects import former_backup
 from sprawl.tiers.records import TierRecord
 from sprawl.tiers.restorable import Restorable, read_restorable
 from sprawl.tiers.restore_adoption import inherit, uncover_journals
@@ -163,10 +164,6 @@ class SurvivingBucket:
             await self.store.put(section_key(name, section.name), replace(section, cluster_id=name).pack())
 
 
-def former_backup(recovery_id: str) -> str:
-    return f"before-{recovery_id}"
-
-
 def _knows(image: MetadataImage, key: TopicIdPartition) -> bool:
     return image.partition(*key) is not None or find_kept(image, key[0]) is not None
 
@@ -185,7 +182,10 @@ def _differences(newer: ClusterBody, own: ClusterBody) -> Iterator[str]:
         return {topic.name: (topic.id, len(topic.leader_epochs), dict(topic.configs)) for topic in cluster.topics}
 
     theirs, mine = topics(newer), topics(own)
-    if changed := sorted(name for name in {*theirs, *mine} - _NOT_IN_BUCKET if theirs.get(name) != mine.get(name)):
-        yield f"the bucket shows that these topics were created, changed or deleted later: {some_names(changed)}"
+    changed = sorted(name for name in {*theirs, *mine} - _NOT_IN_BUCKET if theirs.get(name) != mine.get(name))
+    if names := [name for name in changed if name not in mine]:
+        yield f"the recovery loses these topics with all their records, because they are newer: {some_names(names)}"
+    if names := [name for name in changed if name in mine]:
+        yield f"the bucket shows that these topics were changed or deleted later: {some_names(names)}"
     if newer.configs != own.configs or (newer.records is not None and set(newer.records) != set(own.records or ())):
         yield "the bucket has newer settings, users, ACLs or quotas"
