@@ -129,6 +129,8 @@ class LockstepTraffic:
         def brokers() -> list[Any]:
             return self._admin.ask(0, m.DescribeClusterRequest()).brokers
 
+        # Through one address, only Java's clients are told of all brokers.
+        self._admin.ask(3, m.ApiVersionsRequest(client_software_name="apache-kafka-java", client_software_version="4"))
         _wait_for("all nodes", lambda: len(brokers()) == self._shape.replicas)
         replicas = sorted(broker.broker_id for broker in brokers())  # the first node has the least id
         places = [m.CreatableReplicaAssignment(partition_index=p, broker_ids=replicas) for p in range(PARTITIONS)]
