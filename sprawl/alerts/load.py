@@ -29,8 +29,8 @@ _HOT_PARTITION_CORE: Final = 0.7
     check=DoctorCheck.LOAD,
 )
 class NodeOverloaded:
-    """This node is [full](monitoring.md#load): records take longer than `sprawl.capacity.latency.ms`, or it is 90%
-    busy with traffic that producers cannot gather into fewer batches. The alert ends below 80% full. Its text says
+    """This node is [overloaded](monitoring.md#load): records take longer than `sprawl.capacity.latency.ms`, or it is 90%
+    busy with traffic that producers cannot gather into fewer batches. The alert ends below a load of 80%. Its text says
     what helps. `sprawl-admin broker load --clients` lists the producers that cost most.
 
     - A client sends small batches: raise its `linger.ms`, for example to 100. Its records then wait so long for
@@ -66,7 +66,7 @@ def overload(load: NodeLoad, small: SmallBatches | None) -> ActiveCondition:
     assert load.full is not None, "an overload is measured"
     assert load.busy is not None, "fullness needs the busy time"
     waits = "" if load.wait_ms is None else f", and requests wait {load.wait_ms:,.0f} ms for their turn"
-    causes = [f"this node is {load.full:.0%} full and {load.busy:.0%} busy{waits}"]
+    causes = [f"this node has a load of {load.full:.0%}, and is {load.busy:.0%} busy{waits}"]
     steps = []
     if small is not None:
         client = small.costliest

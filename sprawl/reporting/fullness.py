@@ -22,8 +22,6 @@ _QUEUEING_BUSY: Final = 0.8
 """A node that is less busy has time left, so a long latency has another cause than its traffic."""
 _WAITS_OF_A_RECORD: Final = 3.0
 """A record also waits in its producer for earlier requests, and for its consumer's fetch."""
-_TIMER_SECONDS: Final = 0.001
-"""The timers of the event loop show no shorter delay."""
 _LEAST_TELLING: Final = 0.3
 """The time of an emptier node goes into its own work, more than into its traffic."""
 _MOST: Final = 2.0
@@ -38,12 +36,12 @@ def record_latency(wait: float, answer: float, pause: float, in_sockets: float) 
 def fullness(busy: float, latency: float, producers: Sequence[ProducerCounts], seconds: float, within: float) -> float:
     """Returns 1 for a node that just keeps the latency `within`. `producers` have sent their counts in `seconds`."""
     by_time = busy / FULL_BUSY
-    late = max(latency, _TIMER_SECONDS) / within
+    late = latency / within
     # Below the limit, the latency grows about with the square of the traffic.
     by_delay = min(late, _MOST) if late > 1 and busy >= _QUEUEING_BUSY else min(late**0.5, by_time)
     cost = sum(counts.cost for counts in producers)
     least_cost = sum(_least_cost(counts, seconds / within) for counts in producers)
-    return max(by_delay, by_time * least_cost / cost if cost else 0.0)
+    return max(by_delay, by_time * least_cost / cost if cost else by_time)
 
 
 def _least_cost(counts: ProducerCounts, turns: float) -> float:

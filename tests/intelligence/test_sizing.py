@@ -127,7 +127,7 @@ def test_wording_of_enough_nodes_says_what_is_unknown_or_uneven() -> None:
     blind = Demand(3, 3, {"disk": Use(0.1, 0.1)}, known=False)
     assert after(Sizing(), blind, 1).reason.endswith("the load is not known yet")
     uneven = replace(demand(1.5, nodes=3), fullest=1.08)
-    assert after(Sizing(), uneven, 1).reason == "3 nodes are enough only with an even load: one is 108% full"
+    assert after(Sizing(), uneven, 1).reason == "3 nodes are enough only with an even load: one has a load of 108%"
 
 
 def test_only_regular_evaluations_add_nodes() -> None:

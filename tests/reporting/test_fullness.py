@@ -29,10 +29,6 @@ def test_a_busy_node_is_not_full_while_a_request_for_each_record_is_answered_in_
     assert full(1.0, 0.05, producer(109, 109, 109, record_bytes=20, connections=1)) == pytest.approx(0.71, abs=0.01)
 
 
-def test_a_busy_node_without_producers_is_as_full_as_its_event_loop_is_late():
-    assert [full(0.93, 0.001), full(0.93, 0.2)] == pytest.approx([0.1, 2])
-
-
 def test_a_node_of_a_large_cluster_gets_fuller_with_its_traffic():
     """Its busy time hardly changes over sixteen times the traffic."""
     little = full(0.6, 0.005, producer(190, 205, 208))
@@ -55,8 +51,8 @@ def test_a_slow_disk_does_not_fill_a_node_that_has_time():
 
 @pytest.mark.parametrize(
     "producers",
-    [[producer(2000, 4000, 64_000)], [producer(3000, 3300, 3400, connections=3000)]],
-    ids=["full batches", "many slow producers"],
+    [[producer(2000, 4000, 64_000)], [producer(3000, 3300, 3400, connections=3000)], []],
+    ids=["full batches", "many slow producers", "no producers"],
 )
 def test_busy_time_counts_whole_if_nothing_can_be_gathered(producers):
     assert full(0.45, 0.001, *producers) == pytest.approx(0.5)

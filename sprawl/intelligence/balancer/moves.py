@@ -59,7 +59,7 @@ class HoldReason(Enum):
     NOT = ""
     UNDER_REPLICATED = "something is under-replicated"
     NODES = "a node is being drained, or is getting its share"
-    NO_HELP = "a node is too full or may soon be, and no move would help its clients now"
+    NO_HELP = "a node is overloaded or may soon be, and no move would help its clients now"
 
 
 @dataclass(frozen=True, slots=True)

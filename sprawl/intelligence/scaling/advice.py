@@ -199,7 +199,7 @@ def _why(demand: Demand, rules: ScalingRules, current: int, wanted: int, which: 
     if (most := max(guesses, default=0)) > current:
         return f"{current} to {most} nodes are needed: the expected traffic is far beyond any that was measured"
     if demand.fullest > FULL:
-        return f"{_counted(current)} enough only with an even load: one is {demand.fullest:.0%} full"
+        return f"{_counted(current)} enough only with an even load: one has a load of {demand.fullest:.0%}"
     return f"{_counted(current)} enough"
 
 

@@ -83,7 +83,7 @@ function Forecast() {
 function NoPlan({ state }) {
   if (state.held) return html`<${Empty} title="Moves are held back">${visible(state.held)}<//>`;
   if (state.worst === null) return html`<${Empty} title="Loads are not known yet">The controller first measures them for some minutes.<//>`;
-  if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be too full. Add brokers, or partitions to the busiest topics.<//>`;
+  if (state.worst > TOO_FULL) return html`<${Empty} title="No move would help now">A broker is expected to be overloaded. Add brokers, or partitions to the busiest topics.<//>`;
   return html`<${Empty} title="Nothing needs to move">Loads are spread well enough, now and in the next half hour.<//>`;
 }
 
