@@ -29,9 +29,9 @@ _HOT_PARTITION_CORE: Final = 0.7
     check=DoctorCheck.LOAD,
 )
 class NodeOverloaded:
-    """This node is [overloaded](monitoring.md#load): records take longer than `sprawl.capacity.latency.ms`, or it is 90%
-    busy with traffic that producers cannot gather into fewer batches. The alert ends below a load of 80%. Its text says
-    what helps. `sprawl-admin broker load --clients` lists the producers that cost most.
+    """This node is [overloaded](monitoring.md#load): records take longer than `sprawl.capacity.latency.ms`, or it is
+    90% busy with traffic that producers cannot gather into fewer batches. The alert ends below a load of 80%. Its text
+    says what helps. `sprawl-admin broker load --clients` lists the producers that cost most.
 
     - A client sends small batches: raise its `linger.ms`, for example to 100. Its records then wait so long for
       others of their partition. Batches stay small if the application waits for each record, or has lowered
