@@ -18,6 +18,10 @@ def test_a_second_machine_that_was_cut_off_allows_no_eviction_of_the_first() -> 
     assert not run_story(1036).problem
 
 
+def test_a_second_recovery_skips_the_counters_of_a_first_one_that_left_no_backup() -> None:
+    assert not run_story(1256).problem
+
+
 def test_every_bug_can_be_planted() -> None:
     for mutant in OPERATOR_MUTANTS:
         with planted(mutant):

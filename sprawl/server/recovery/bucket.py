@@ -17,7 +17,7 @@ from sprawl.metadata.cluster_state import STATE_TOPICS, AfterRestore
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.metadata.own_settings import topic_settings
-from sprawl.metadata.recoveries import recoveries_of
+from sprawl.metadata.recoveries import LEADER_EPOCHS_SKIPPED, recoveries_of
 from sprawl.objects.errors import NotFound
 from sprawl.objects.probe import Marker, read_marker, refuse_other_cluster
 from sprawl.objects.store import ObjectStore
@@ -65,7 +65,14 @@ class SurvivingBucket:
         offsets = (section.epoch for name, section in sections.items() if name.startswith(NODE))
         return sections[CLUSTER].epoch, max([self.backup.cluster.metadata_offset or 0, *offsets])
 
-    def leader_epochs(self) -> dict[TopicIdPartition, int]:
+    def other_recovery(self, image: MetadataImage) -> str:
+        """Returns the id of a recovery that has used the bucket, and that the image does not know; or an empty one.
+
+        Its cluster may have written segments and journals, but no backup yet. So its counters may be unknown."""
+        known = {id_ for recovery in recoveries_of(image) for id_ in (recovery.id, *recovery.replaced)}
+        return "" if self.marker.recovery in known else self.marker.recovery
+
+    def leader_epochs(self, image: MetadataImage) -> dict[TopicIdPartition, int]:
         backup = self.backup
         epochs = {
             (topic.id, index): epoch
@@ -74,7 +81,8 @@ class SurvivingBucket:
         }
         for traces in (backup.tier, backup.extents):
             epochs |= {key: max(trace.leader_epoch, epochs.get(key, 0)) for key, trace in traces.items()}
-        return epochs
+        skipped = LEADER_EPOCHS_SKIPPED if self.other_recovery(image) else 0
+        return {key: epoch + skipped for key, epoch in epochs.items()}
 
     def is_newer_than(self, image: MetadataImage, heard_ms: int) -> bool:
         section, offset = self.backup.sections[CLUSTER], self.backup.cluster.metadata_offset
@@ -82,8 +90,7 @@ class SurvivingBucket:
 
     def obstacles(self, image: MetadataImage, heard_ms: int) -> Iterator[str]:
         contents = self.contents
-        known = {id_ for recovery in recoveries_of(image) for id_ in (recovery.id, *recovery.replaced)}
-        if self.marker.recovery and self.marker.recovery not in known:
+        if self.other_recovery(image):
             yield (
                 f"the cluster of another recovery ({self.marker.recovery}) has used the bucket. If that cluster still "
                 "exists, let this machine join it"

@@ -73,7 +73,7 @@ class RecoveredLogs:
         """Raises `OSError`, `ApiError`, `StoreError`, `BadSegment`."""
         await self._read_logs(nodes, survivors)
         ends = {key: {node: log.position for node, log in logs.items()} for key, logs in self._logs.items()}
-        epochs = {} if self._bucket is None else self._bucket.leader_epochs()
+        epochs = {} if self._bucket is None else self._bucket.leader_epochs(self._image)
         self.partitions = {part.key: part for part in surviving_partitions(self._image, survivors, ends, epochs)}
         for part in self._of_topic(TIER_TOPIC):
             self.catalogs |= self._best_here(part)[1].catalogs

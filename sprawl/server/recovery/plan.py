@@ -29,7 +29,7 @@ from sprawl.metadata.image import (
     MetadataImage,
     TopicIdPartition,
 )
-from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, new_recovery_id
+from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
 from sprawl.metadata.snapshots import Snapshot
 from sprawl.metadata.voters import Address, ReplicaKey, Voters
 from sprawl.objects.errors import StoreError
@@ -149,6 +149,8 @@ def _survivors(
 def _note_of(runtime: Runtime, plan: RecoveryPlan) -> ClusterRecovery:
     image, bucket, recovery_id = plan.image, plan.bucket, new_recovery_id(runtime.token_bytes)
     next_producer_id = max(image.next_producer_id, 0 if bucket is None else bucket.backup.cluster.next_producer_id)
+    if bucket is not None and (other := bucket.other_recovery(image)):
+        next_producer_id = above_lost_producers(next_producer_id, other)
     directories = [*(node.key.directory_id for node in plan.nodes.values()), *map(image.only_directory, plan.kept)]
     addresses = filter(None, map(plan.address_of, sorted({*plan.kept, *(key.node_id for key in plan.lost)})))
     return ClusterRecovery(
@@ -171,6 +173,8 @@ async def recover(runtime: Runtime, plan: RecoveryPlan) -> str:
     if bucket is not None:
         await bucket.hand_over(recovery.id, plan.image, logs.catalogs)
         schema_id, reached = max(schema_id, bucket.backup.cluster.schema_id_floor), bucket.position
+        if other := bucket.other_recovery(plan.image):
+            schema_id = above_lost_schemas(schema_id, other)
     image = recovered_image(plan.image, plan.nodes.keys(), plan.lost, plan.partitions, recovery, schema_id, reached)
     for node_id, node in plan.nodes.items():
         node.bar_start(image.epoch)
