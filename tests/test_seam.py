@@ -80,6 +80,8 @@ SHELL |= {"sprawl/sql/locked_database.py", "sprawl/sql/memory_share.py", "sprawl
 """The process that answers SQL queries."""
 SHELL |= {"sprawl/objects/azure_blobs.py", "sprawl/objects/gcs.py", "sprawl/objects/urls.py"}
 """Real object stores, with the variables and threads of their libraries. A simulation has a store of its own."""
+SHELL |= {"sprawl/server/demo/invented_past.py", "sprawl/server/demo/nodes.py", "sprawl/server/demo/running.py"}
+"""The demo, which starts real nodes and is none itself."""
 SHELL |= {"sprawl/links/client_file.py"}
 """Reads the files of a user's Kafka client, before there is a Runtime."""
 

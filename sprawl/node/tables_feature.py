@@ -22,6 +22,7 @@ from sprawl.node.registry_feature import RegistryFeature
 from sprawl.objects.errors import StoreError
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.security.access import Requester
 from sprawl.tables.node_requests import NodeRequests, topics_with_tables
 from sprawl.tables.unwritten_records import UnwrittenRecords
@@ -49,6 +50,7 @@ class TablesFeature(NodeFeature):
         """Writes the tables of topics; None if this node writes none."""
         self.former: dict[str, str] = {}
         """On the controller: locations of the tables that a recovery or a restore has left behind, by name."""
+        self._watching: asyncio.Task[None] | None = None
         self._begun = asyncio.Event()
         self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
         self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
@@ -58,12 +60,20 @@ class TablesFeature(NodeFeature):
         node.quorum.subscribe(lambda before, after: self._changed.set())
 
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
-        return {"tables": self._run(), "former tables": self._watch_former()}
+        return {"tables": self._run()}
+
+    async def start(self) -> None:
+        node = self._node
+        if recoveries_of(node.image()) and node.config.table_url and can_write_tables():
+            self._watching = restarting(self._watch_former, "former tables")
+
+    async def stop(self) -> None:
+        await cancel_all([self._watching])
 
     async def _watch_former(self) -> None:
         """Lists the tables again while there are former ones, so that the alert ends after their deletion."""
         node = self._node
-        may_have_some = bool(recoveries_of(node.image()) and node.config.table_url) and can_write_tables()
+        may_have_some = True
         while may_have_some:
             await sleep(_LISTING_SECONDS if self.former else _SECONDS)
             self.former = self.former if node.quorum.leading else {}
@@ -73,7 +83,6 @@ class TablesFeature(NodeFeature):
                     may_have_some = bool(self.former)
                 except StoreError as problem:
                     log.warning("tables of the former cluster not listed, retrying: %s", problem)
-        await asyncio.Event().wait()  # the end of a task would end the node
 
     async def _list_former(self) -> dict[str, str]:
         """Raises `StoreError`."""

@@ -86,7 +86,7 @@ class TieredWorld:
             return ObjectStore(
                 Faulty(InMemory(self.second_bucket, runtime), self.second_faults, runtime), runtime, POLICY
             )
-        assert url == "s3://shared/prefix"
+        assert url in ("s3://shared/prefix", "s3://shared/prefix/tables")
         return ObjectStore(Faulty(InMemory(self.bucket, runtime), self.faults, runtime), runtime, POLICY)
 
     async def start(self, replicas: int = 1, configs: dict[str, str] | None = None) -> None:
