@@ -185,7 +185,7 @@ def _read_event(data: bytes) -> None:
 def _sample_load(rng: Random) -> bytes:
     carried = {(_TOPIC, index): Carried(*rng.choices(range(1000), k=4)) for index in range(rng.randrange(4))}
     lags = {(_TOPIC, 0): 5, (_TOPIC, 1): None}
-    span: Any = SimpleNamespace(seconds=60.0, cpu_seconds=5.0, partitions=carried, lags=lags)
+    span: Any = SimpleNamespace(seconds=60.0, used=0.1, partitions=carried, lags=lags)
     return report.pack(1, 28_000_000, span)
 
 
