@@ -33,7 +33,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start demo hello test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello check test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,6 +78,11 @@ hello: $(BROKER) ## write a record to this broker, and read it
 	$(BIN)/sprawl-admin topic create hello --if-not-exists
 	$(BIN)/sprawl-admin topic produce hello --value "Hello from $$(hostname)"
 	$(BIN)/sprawl-admin topic consume hello
+
+# Most tests in these folders start whole nodes or other programs.
+SLOW_TESTS := admin api deploy docs intelligence objects reading server sql testing tools
+check: lint ## the quick checks, within five minutes: lint, and most unit tests
+	@$(MAKE) --no-print-directory unit PYTEST_ARGS="-q --ignore-glob='*_simulated.py' $(addprefix --ignore=tests/,$(SLOW_TESTS))"
 
 test: export REPEATED_TESTS := $(CURDIR)/$(VENV)/repeated-tests.txt
 test: ## run all checks: lint, unit and simulation tests, real clients
