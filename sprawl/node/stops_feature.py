@@ -10,12 +10,13 @@ import logging
 from asyncio.tasks import sleep
 from collections.abc import Coroutine, Mapping
 from functools import partial
+from math import inf
 from typing import Any, Final
 
 from sprawl.contract.nodes import DEPART, GRANT_STOP, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
 from sprawl.controller import departures
 from sprawl.controller.elections import leadership_rules
-from sprawl.controller.stop_grants import GRANTS, StopGrants, grant_obstacle
+from sprawl.controller.stop_grants import GRANTS, STOP_SECONDS, StopGrants, grant_obstacle
 from sprawl.controller.stops import ReplicaCensus, StopJudge, hosts_of
 from sprawl.controller.wanted_replicas import wanted_count
 from sprawl.internal_topics.replication import own_replicas
@@ -52,6 +53,8 @@ class StopsFeature(NodeFeature):
         self._requesting = asyncio.Lock()
         self._requested_at = -_STEP_SECONDS
         self._grant_answer = StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
+        self._stops_until = -inf
+        """End of a "yes" that needed no grant. Machines that join meanwhile must wait for it."""
         self._granting = asyncio.Lock()
         """Lets each decision about a grant read the result of the one before."""
         self._grants = StopGrants(epoch=-1, now=0)
@@ -115,7 +118,10 @@ class StopsFeature(NodeFeature):
 
     async def _with_grant(self, answer: StopAnswer) -> StopAnswer:
         """Asks the controller at most once in a step, because callers have no login, and each grant is written."""
-        if answer.verdict is not StopVerdict.YES or not self._has_grants:
+        if answer.verdict is not StopVerdict.YES:
+            return answer
+        if not self._has_grants:
+            self._stops_until = self._node.runtime.clock.monotonic() + STOP_SECONDS
             return answer
         async with self._requesting:
             now = self._node.runtime.clock.monotonic()
@@ -167,6 +173,8 @@ class StopsFeature(NodeFeature):
             if obstacle := self._judge(census).stop_obstacle(query.broker):
                 return _answer(obstacle)
             now = self._node.runtime.clock.monotonic()
+            if now < self._stops_until and self._id not in census.hosts[query.broker]:
+                return _answer(f"the machine of broker {self._id} stops first")
             obstacle, records = grants.request(census.image, census.hosts[query.broker], now)
             if records:
                 await self._node.quorum.propose(records)

@@ -22,6 +22,10 @@ def test_a_second_recovery_skips_the_counters_of_a_first_one_that_left_no_backup
     assert not run_story(1256).problem
 
 
+def test_machines_that_join_wait_for_the_stop_of_a_lone_one() -> None:
+    assert not run_story(2056).problem
+
+
 def test_every_bug_can_be_planted() -> None:
     for mutant in OPERATOR_MUTANTS:
         with planted(mutant):
