@@ -85,8 +85,16 @@ async def two(tmp_path: Path) -> AsyncIterator[list[Partition]]:
         yield [a, b]
 
 
-async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path) -> None:
-    rng = random.Random(5)
+def sorted_encoding(response: FetchResponse) -> bytes:
+    """A session names its partitions in the order of their news, which depends on the time of a sync."""
+    for topic in response.responses:
+        topic.partitions.sort(key=lambda row: row.partition_index)
+    return bytes(response.encode(VERSION))
+
+
+@pytest.mark.parametrize("seed", [1, 4, 5])
+async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path, seed: int) -> None:
+    rng = random.Random(seed)
     async with two(tmp_path) as partitions:
         short, thorough = Consumer(partitions), Consumer(partitions, thorough=True)
         for step in range(150):
@@ -104,7 +112,7 @@ async def test_idle_fetch_returns_the_same_as_full_check(tmp_path: Path) -> None
             isolation_level = rng.randrange(2)
             response = await short.poll(isolation_level=isolation_level)
             expected = await thorough.poll(isolation_level=isolation_level)
-            assert response.encode(VERSION) == expected.encode(VERSION), f"step {step}"
+            assert sorted_encoding(response) == sorted_encoding(expected), f"step {step}"
         assert short.looks < thorough.looks
 
 
