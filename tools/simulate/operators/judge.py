@@ -144,14 +144,19 @@ class OperatorJudge:
         with suppress(TimeoutError):
             async with asyncio.timeout(_READ_SECONDS):
                 last = await self._journal.write(links, place)
+                leader = ""
                 while position <= last.offset:
                     step = f"cannot be read from offset {position} to {last.offset}"
                     before = position
                     with suppress(ClientError, OSError, LookupError):
-                        leader = await links.to((await links.leaders(place.topic))[place.partition])
-                        answer = await leader.request(_fetch(place, position), version=12, expect=FetchResponse)
+                        # A search before each fetch would wait for a dead machine each third time.
+                        leader = leader or (await links.leaders(place.topic))[place.partition]
+                        client = await links.to(leader)
+                        answer = await client.request(_fetch(place, position), version=12, expect=FetchResponse)
                         position = _take(answer, position, offsets)
-                    await asyncio.sleep(RETRY_SECONDS * (position == before))
+                    if position == before:
+                        leader = ""
+                        await asyncio.sleep(RETRY_SECONDS)
                 return offsets
         raise HistoryError(f"{place.topic}-{place.partition} {step}")
 
