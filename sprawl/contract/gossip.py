@@ -1,4 +1,4 @@
-"""What gossip has found out about the nodes."""
+"""The state of each node as gossip sees it."""
 
 from __future__ import annotations
 

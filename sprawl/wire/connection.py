@@ -40,6 +40,8 @@ _RECEIPT = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 _RECEIPT_SECONDS = 0.75
 _LARGEST_RELAYED = 2**31 - 1
 """The other node limits the requests of its clients, and then adds their names."""
+_NEVER_FULL = 2**31 - 1
+"""No read shows a full receive buffer while the system chooses its size."""
 _MOST_BEFORE_LOGIN = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
@@ -131,7 +133,7 @@ class Connection(asyncio.BufferedProtocol):
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
         self._receive_buffer = receive_buffer
-        self._full_read = _LARGEST_RELAYED
+        self._full_read = _NEVER_FULL
         """Bytes of a read that show a full receive buffer."""
         self.buffered_rate = 0.0
         """Bytes a second for which the receive buffer is sized; 0 if the system sizes it."""
@@ -468,7 +470,7 @@ class Connection(asyncio.BufferedProtocol):
         if buffer is not None:
             size = pace.buffer_bytes(buffer.round_trip()) if self.buffered_rate else None
             buffer.resize(size)
-            self._full_read = _LARGEST_RELAYED if size is None else size // 2
+            self._full_read = _NEVER_FULL if size is None else size // 2
 
     def pace_reading(self) -> None:
         """Read only while there is room for what would be read."""

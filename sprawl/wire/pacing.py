@@ -48,10 +48,11 @@ _OBEYS_PAUSES: Final = "apache-kafka-java"
 class ProducerPace:
     """One connection's requests in the present interval, and the pacer's decisions about the connection."""
 
-    def __init__(self, software: str, is_relay: bool) -> None:
+    def __init__(self, software: str, is_relay: bool, is_transactional: bool) -> None:
         self.is_relay = is_relay
         """The node at the other end pauses its clients."""
-        self.obeys_pauses = is_relay or software == _OBEYS_PAUSES
+        self.takes_pauses = is_relay or (software == _OBEYS_PAUSES and not is_transactional)
+        """False for a transactional producer too, because a pause would hold up its commit."""
         self.requests = 0
         self.backlogged = 0
         """Requests that came from a full socket."""
@@ -141,7 +142,7 @@ class Pacer:
 
         The round counts from the request's arrival, so an answer that takes longer than a round has no pause."""
         length = max(self.round, leaders_round)
-        if not (length and pace.gathers and pace.obeys_pauses):
+        if not (length and pace.gathers and pace.takes_pauses):
             return 0.0
         if pace.turn_at <= arrival:
             free_turn = max(self._last_turn + length / self._gathering, now)
@@ -171,7 +172,7 @@ class Pacer:
             pace.gathers = (
                 is_enabled and has_small_batches and pace.overlapping > 0 and pace.cost > _QUIET_PART * typical
             )
-            if pace.gathers and pace.obeys_pauses:
+            if pace.gathers and pace.takes_pauses:
                 gathering += not pace.is_relay
                 obeying_cost += pace.cost
             self._judge_backlog(pace, now, seconds)
@@ -207,7 +208,7 @@ class Pacer:
         if pace.backlog_intervals >= STANDING_INTERVALS:
             pace.backlog_at = now
             self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _SMALLEST_BUFFER)
-        piles_up = pace.gathers and not pace.obeys_pauses and now - pace.backlog_at < RELEASE_SECONDS
+        piles_up = pace.gathers and not pace.takes_pauses and now - pace.backlog_at < RELEASE_SECONDS
         pace.buffered_rate = rate if piles_up else 0.0
 
 

@@ -155,7 +155,11 @@ class Pipeline:
             return
         pace = self._pace
         if pace is None:
-            pace = self._pace = ProducerPace(connection.context.software_name, connection.context.relayed is not None)
+            context = connection.context
+            pace = ProducerPace(
+                context.software_name, context.relayed is not None, request.transactional_id is not None
+            )
+            self._pace = pace
         batches = 0
         for topic in request.topic_data:
             batches += len(topic.partition_data)
@@ -265,13 +269,12 @@ class Pipeline:
 
     def _pause_ms(self, context: RequestContext, pending: Pending) -> int:
         """Returns the producer's pause. A relay gets the negated round instead, which older nodes ignore."""
-        pacer, request = self._turns.pacer, pending.request
+        pacer = self._turns.pacer
         if context.relayed is not None:
             return -int(pacer.round * 1000)
         leaders_round = context.leaders_round
         context.leaders_round = 0.0
-        # A pause would also hold up the commit of a transaction.
-        if self._pace is None or not isinstance(request, ProduceRequest) or request.transactional_id is not None:
+        if self._pace is None:
             return 0
         return int(pacer.pause(self._pace, pending.arrival, self._now(), leaders_round) * 1000)
 

@@ -19,10 +19,10 @@ QUEUE = 0.02
 STEP = INTERVAL_SECONDS / 8
 
 
-def producer(software=JAVA, *, is_relay=False, **traffic):
+def producer(software=JAVA, *, is_relay=False, is_transactional=False, **traffic):
     """The defaults flood a node with small batches."""
     usual = {"batches": 50, "size": 20_000, "cost": STEP / 4, "overlaps": True, "has_backlog": False}
-    return SimpleNamespace(pace=ProducerPace(software, is_relay), traffic=usual | traffic)
+    return SimpleNamespace(pace=ProducerPace(software, is_relay, is_transactional), traffic=usual | traffic)
 
 
 class Node:
@@ -54,6 +54,11 @@ def test_a_standing_queue_spreads_the_turns_of_producers_over_a_round():
     assert node.pacer.round > 4 * QUEUE
     assert pauses == pytest.approx([node.pacer.round * turn / 4 for turn in range(4)])
     assert node.pacer.pause(node.producers[3].pace, node.now, node.now, 0.0) == pauses[3], "one turn in a round"
+
+
+def test_a_flood_of_transactions_starts_no_round_for_other_producers():
+    node = Node(producer(is_transactional=True, cost=STEP * 0.8), producer(cost=STEP / 10)).run(1, QUEUE)
+    assert node.pacer.round == 0
 
 
 def test_bursts_get_no_pauses():

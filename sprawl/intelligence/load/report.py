@@ -84,7 +84,7 @@ class LoadReport:
     node: int
     minute: int
     cpu: float
-    """How full the node was; NaN: unknown."""
+    """The node's load, where 1 is full; NaN: unknown."""
     topics: tuple[UUID, ...]
     topic: Integers
     """[entry]: an index of `topics`."""
