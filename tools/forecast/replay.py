@@ -230,9 +230,10 @@ class _LearnedCosts:
         if self._fit is None or self._steps % self._hour == 0:
             self._fit = self._model.fit(latest)
         self._steps += 1
+        matched = self._fit.matching(self._model.without_noise(self._fit, latest))
         for node, minute in latest.items():
             self._model.learn(node, minute)
-        costs = LoadCosts.of(self._fit.matching(latest), self._unit_traffic, [])
+        costs = LoadCosts.of(matched, self._unit_traffic, [])
         size, batches = self._unit_traffic[:2].sum(axis=0), self._unit_traffic[2:].sum(axis=0)
         ahead = costs.expected(*(Expected(expected.median * rate, expected.upper * rate) for rate in (size, batches)))
         return costs.resource(list(latest), costs.leading(size * load, batches * load), ahead, (size, batches))

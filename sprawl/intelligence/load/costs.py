@@ -3,7 +3,7 @@
 The work of a node is a fixed part, plus a price for each byte, batch and read of the partitions that it leads, and for
 each byte and batch of those that it follows. The prices are fitted to the history of all nodes. They stay near the
 proportions of `_USUAL_PRICES` where that history tells nothing. Each node then gets its own fixed part and its own
-factor, so that the model gives exactly what the node has last reported.
+factor, so that the model gives what the node has last reported, without the noise of that one report.
 
 Work is a part of a node, and equals the reported fullness up to 1. Beyond that a node reports its queue, which grows
 much faster than its work (`work_from`, `fullness_from`).
@@ -11,8 +11,10 @@ much faster than its work (`work_from`, `fullness_from`).
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from statistics import fmean
 from typing import Final
 
 import numpy as np
@@ -43,6 +45,9 @@ _NODE_FIXED_DOUBT: Final = 0.1
 """Deviation of one node's fixed work. A controller with a tenth of a core had 5 to 10 points more, at any load."""
 _NOISE: Final = 0.03
 """Error of one report."""
+_RECENT_REPORTS: Final = 8
+_SURPRISE: Final = 0.12
+"""Deviation of a report from the recent ones of its node from which it counts whole."""
 _LEAST_PART: Final = 0.05
 """No fitted value falls below this part of its usual one."""
 _FADING: Final = 0.5 ** (1 / 1440)
@@ -173,6 +178,11 @@ class CostFit:
     prices: Array
     reach: float
 
+    def error(self, node: int, minute: NodeMinute) -> float:
+        """Returns the reported work that the costs do not explain."""
+        cost = self.nodes[node]
+        return minute.work - cost.fixed - cost.factor * float(minute.traffic @ self.prices)
+
     def matching(self, latest: Mapping[int, NodeMinute]) -> CostFit:
         """Changes the costs of these nodes, so that they give exactly the work of their latest minute."""
         matched = {
@@ -207,13 +217,28 @@ _NO_REPORTS: Final = _Moments(np.zeros((KINDS + 2, KINDS + 2)), 0.0)
 class CostModel:
     def __init__(self) -> None:
         self._history: dict[int, _Moments] = {}
+        self._recent: dict[int, deque[NodeMinute]] = {}
 
     def learn(self, node: int, minute: NodeMinute) -> None:
         weight = _BEHIND_WEIGHT if minute.work >= _BEHIND_WORK else 1.0
         self._history[node] = self._history.get(node, _NO_REPORTS).plus(minute, weight)
+        self._recent.setdefault(node, deque(maxlen=_RECENT_REPORTS)).append(minute)
 
     def forget(self, node: int) -> None:
         self._history.pop(node, None)
+        self._recent.pop(node, None)
+
+    def without_noise(self, fit: CostFit, latest: Mapping[int, NodeMinute]) -> dict[int, NodeMinute]:
+        """Takes out small deviations from each node's recent reports, as far as its traffic does not explain them.
+
+        A balancer that believes each report moves four times as many leaders, and leaves more overload."""
+        steady: dict[int, NodeMinute] = {}
+        for node, minute in latest.items():
+            errors = [fit.error(node, report) for report in (*self._recent.get(node, ()), minute)]
+            deviation = errors[-1] - fmean(errors)
+            noise = deviation * max(1 - (deviation / _SURPRISE) ** 4, 0.0)
+            steady[node] = replace(minute, work=max(minute.work - noise, 0.0))
+        return steady
 
     def fit(self, latest: Mapping[int, NodeMinute]) -> CostFit:
         """Returns the costs that fit the history best, with the latest minute of nodes as its end."""

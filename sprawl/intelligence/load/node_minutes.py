@@ -48,7 +48,8 @@ class NodeMinutes:
             if learned >= _REPORTS_AT_ONCE:
                 break
         minutes = placement.joined(latest)
-        return self._model.fit(minutes).matching(minutes)
+        fit = self._model.fit(minutes)
+        return fit.matching(self._model.without_noise(fit, minutes))
 
     def forget(self, node: int) -> None:
         self._model.forget(node)
