@@ -1,10 +1,11 @@
 """Estimates how full a node is: its traffic as a part of the most that it serves within a stated latency.
 
 Busy time cannot tell that. When requests wait, producers put more batches into a request and more records into a batch,
-so a busy node may take many times its traffic. Two limits remain, and the nearer one counts:
+so a busy node may take many times its traffic. Three limits remain, and the nearest one counts:
 
 - the delay of records, from the waits and pauses that the pacer has measured (`wire/pacing.py`);
-- the busy time that no gathering can save.
+- the busy time that no gathering can save;
+- the time for producers that take no pauses. Their records show no delay until the node is nearly full.
 
 docs/decisions/0048-busy-time.md has the measurements behind the constants.
 """
@@ -22,6 +23,9 @@ _QUEUEING_BUSY: Final = 0.8
 """A node that is less busy has time left, so a long latency has another cause than its traffic."""
 _WAITS_OF_A_RECORD: Final = 3.0
 """A record also waits in its producer for earlier requests, and for its consumer's fetch."""
+_PRODUCING_PART: Final = 0.65
+"""Most time that a node can give to the start of produce requests. Sockets, syncs and readers take the rest."""
+_MOST_WITHOUT_DELAY: Final = 0.7
 _LEAST_TELLING: Final = 0.3
 """The time of an emptier node goes into its own work, more than into its traffic."""
 _MOST: Final = 2.0
@@ -33,15 +37,28 @@ def record_latency(wait: float, answer: float, pause: float, in_sockets: float) 
     return pause / 2 + in_sockets + _WAITS_OF_A_RECORD * wait + answer
 
 
-def fullness(busy: float, latency: float, producers: Sequence[ProducerCounts], seconds: float, within: float) -> float:
-    """Returns 1 for a node that just keeps the latency `within`. `producers` have sent their counts in `seconds`."""
+def fullness(
+    busy: float, latency: float, unpaused: float, producers: Sequence[ProducerCounts], seconds: float, within: float
+) -> float:
+    """Returns 1 for a node that just keeps the latency `within`.
+
+    `producers` have sent their counts in `seconds`. Those that take no pauses had the part `unpaused` of that time."""
     by_time = busy / FULL_BUSY
     late = latency / within
     # Below the limit, the latency grows about with the square of the traffic.
     by_delay = min(late, _MOST) if late > 1 and busy >= _QUEUEING_BUSY else min(late**0.5, by_time)
     cost = sum(counts.cost for counts in producers)
     least_cost = sum(_least_cost(counts, seconds / within) for counts in producers)
-    return max(by_delay, by_time * least_cost / cost if cost else by_time)
+    by_cost = by_time * least_cost / cost if cost else by_time
+    return max(by_delay, by_cost, min(_by_unpaused(unpaused, producers), by_time))
+
+
+def _by_unpaused(unpaused: float, producers: Sequence[ProducerCounts]) -> float:
+    """Returns the rate as a part of that at which batches take all of `_PRODUCING_PART`.
+
+    Batches grow more slowly than records, because `linger.ms` adds records to each in proportion to the rate."""
+    batch_records = sum(counts.records for counts in producers) / max(sum(counts.batches for counts in producers), 1)
+    return min(1 - max(batch_records, 1.0) * (1 - unpaused / _PRODUCING_PART), _MOST_WITHOUT_DELAY)
 
 
 def _least_cost(counts: ProducerCounts, turns: float) -> float:

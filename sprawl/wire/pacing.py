@@ -91,19 +91,23 @@ class ProduceDelay:
     wait: float
     """From the read of a request to its start."""
     in_sockets: float
-    """Estimated time in full sockets, before the read."""
+    """Estimated time in full sockets, before the read. It is 0 while the median request comes from no such socket."""
     pause: float
     paced_producers: int
     """Most connections that had pauses or a smaller buffer at the same time."""
+    unpaused_seconds: float
+    """The node's total time for the requests of producers that take no pauses."""
 
 
 class _DelaySums:
     def __init__(self) -> None:
         self.requests = 0
         self.wait = 0.0
+        self.backlogged = 0
         self.in_sockets = 0.0
         self.pause = 0.0
         self.paced_producers = 0
+        self.unpaused_seconds = 0.0
 
 
 class Pacer:
@@ -157,8 +161,15 @@ class Pacer:
         sums = self._sums
         self._sums = _DelaySums()
         count = max(sums.requests, 1)
+        # The limit is a median latency, so full sockets begin to count when a third of the requests meet them.
+        weight = min(max(3 * sums.backlogged / count - 1, 0.0), 1.0)
         return ProduceDelay(
-            sums.requests, sums.wait / count, sums.in_sockets / count, sums.pause / count, sums.paced_producers
+            sums.requests,
+            sums.wait / count,
+            weight * sums.in_sockets / count,
+            sums.pause / count,
+            sums.paced_producers,
+            sums.unpaused_seconds,
         )
 
     def _end_interval(self, now: float) -> None:
@@ -175,6 +186,8 @@ class Pacer:
             if pace.gathers and pace.takes_pauses:
                 gathering += not pace.is_relay
                 obeying_cost += pace.cost
+            if not pace.takes_pauses:
+                self._sums.unpaused_seconds += pace.cost
             self._judge_backlog(pace, now, seconds)
             paced += pace.buffered_rate > 0 or pace.turn_at > self._began
             pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0
@@ -207,6 +220,7 @@ class Pacer:
         pace.backlog_intervals = pace.backlog_intervals + 1 if has_backlog else 0
         if pace.backlog_intervals >= STANDING_INTERVALS:
             pace.backlog_at = now
+            self._sums.backlogged += pace.requests
             self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _SMALLEST_BUFFER)
         piles_up = pace.gathers and not pace.takes_pauses and now - pace.backlog_at < RELEASE_SECONDS
         pace.buffered_rate = rate if piles_up else 0.0

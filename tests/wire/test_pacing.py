@@ -143,6 +143,16 @@ def test_a_silence_after_a_backlog_is_no_wait():
     assert node.run(STEP, 0).pacer.take_delay().in_sockets == 0
 
 
+def test_a_full_socket_of_a_minority_adds_nothing_to_the_usual_delay():
+    node = Node(producer("librdkafka", has_backlog=True), *(producer("librdkafka") for _ in range(3))).run(2, QUEUE)
+    assert node.pacer.take_delay().in_sockets == 0
+
+
+def test_only_the_time_for_producers_without_pauses_counts_as_unpaused():
+    node = Node(producer("librdkafka", cost=STEP / 4), producer(cost=STEP / 2)).run(2, 0)
+    assert node.pacer.take_delay().unpaused_seconds == pytest.approx(0.5, abs=0.03)
+
+
 def test_full_batches_keep_their_buffer():
     bulk = producer("librdkafka", has_backlog=True, batches=1, size=13_000)
     Node(bulk).run(2, QUEUE)
