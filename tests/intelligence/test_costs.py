@@ -93,6 +93,15 @@ def test_balancer_takes_each_node_as_full_as_it_reports(minute: tuple[list[float
     assert list(of(HOT, reported(minute)).used(Goal.CPU).values()) == pytest.approx(minute[0], abs=0.001)
 
 
+@pytest.mark.parametrize(("usual", "last", "taken"), [(0.8, 0.84, 0.805), (0.6, 0.8, 0.8), (0.95, 1.0, 1.0)])
+def test_one_report_counts_whole_only_if_it_surprises_or_is_an_overload(
+    usual: float, last: float, taken: float
+) -> None:
+    steady = traffic(8, 400_000)
+    outlook = reported(*[([0.5, 0.5, usual], steady)] * 12, ([0.5, 0.5, last], steady))
+    assert of(HOT, outlook).used(Goal.CPU)[3] == pytest.approx(taken, abs=0.005)
+
+
 def test_prices_are_learned_from_history() -> None:
     rng, model = np.random.default_rng(1), CostModel()
     prices = np.array([3e-9, 0.5e-9, 600e-6, 300e-6, 1.5e-9, 700e-6])

@@ -231,12 +231,12 @@ class CostModel:
     def without_noise(self, fit: CostFit, latest: Mapping[int, NodeMinute]) -> dict[int, NodeMinute]:
         """Takes out small deviations from each node's recent reports, as far as its traffic does not explain them.
 
-        A balancer that believes each report moves four times as many leaders, and leaves more overload."""
+        A balancer that believes each report moves four times as many leaders. An overload always counts whole."""
         steady: dict[int, NodeMinute] = {}
         for node, minute in latest.items():
             errors = [fit.error(node, report) for report in (*self._recent.get(node, ()), minute)]
             deviation = errors[-1] - fmean(errors)
-            noise = deviation * max(1 - (deviation / _SURPRISE) ** 4, 0.0)
+            noise = deviation * max(1 - (deviation / _SURPRISE) ** 4, 0.0) if minute.work < 1 else 0.0
             steady[node] = replace(minute, work=max(minute.work - noise, 0.0))
         return steady
 
