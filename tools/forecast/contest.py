@@ -37,7 +37,7 @@ _DRAWS: Final = 400
 class Stake:
     """Size of a comparison."""
 
-    lots: int = 2
+    lots: int = 4
     most_days: int = 10
 
 
