@@ -97,6 +97,8 @@ class NodeLoadMetrics:
         produce_times = self._traffic.take_times(ApiKey.PRODUCE)
         batches = sum(counts.batches for counts in producers)
         use = self._loop_use()
+        if use.usual_lag is None:
+            use = LoopUse()  # the node is starting, and that work is no load
         self.small_batches = SmallBatches.among(producers, seconds, use.cores)
         records_per_second = sum(counts.records for counts in producers) / seconds
         delay = self._turns.pacer.take_delay()

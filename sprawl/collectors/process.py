@@ -51,6 +51,7 @@ class ProcessMetrics:
         self._probes: list[asyncio.TimerHandle] = []
         self._probed_lags: deque[float] = deque(maxlen=_OF_LATE * _PROBES)
         self._loop_clock: LoopClock | None = None
+        self._has_started = False
         self._loop_times: deque[LoopTimes] = deque()
         """One for each run of the timer, back to the last one that is `BUSY_SECONDS` old."""
 
@@ -62,6 +63,7 @@ class ProcessMetrics:
     def forget_start(self) -> None:
         """Lets `loop_use` begin now, because the work of a node's start is no load."""
         assert self._loop_clock is not None, "`start` comes first"
+        self._has_started = True
         self._loop_times = deque([self._loop_clock.read()])
         self._lags.clear()
         self._probed_lags.clear()
@@ -79,7 +81,9 @@ class ProcessMetrics:
         return ProcessCounts(capacity_seconds(), received, sent, _disk_bytes("write"), lag)
 
     def loop_use(self) -> LoopUse:
-        """Returns how the event loop has spent the last seconds. Call it on the loop."""
+        """Returns how the event loop has spent the last seconds. Call it on the loop.
+
+        The usual lag is unknown until a second after `forget_start`."""
         if self._loop_clock is None:
             return LoopUse()
         now = self._loop_clock.read()
@@ -88,7 +92,7 @@ class ProcessMetrics:
             now.busy_since(earlier),
             now.cores_since(earlier),
             longest_lag=max(self._lags, default=None),
-            usual_lag=usual_delay(self._probed_lags or self._lags),
+            usual_lag=usual_delay(self._probed_lags or self._lags) if self._has_started else None,
             allowed_cores=min(1.0, cpu_limit()),
         )
 

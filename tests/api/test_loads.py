@@ -75,6 +75,14 @@ async def test_a_busy_node_with_room_raises_no_alert_and_tells_the_balancer(tmp_
         assert await api.get("/v1/alerts?of=cluster") == []
 
 
+async def test_a_node_that_has_just_started_is_not_called_overloaded(tmp_path):
+    async with asked(tmp_path) as api:
+        api.world.loop_use = LoopUse(busy=1.0, cores=0.06)
+        await api.world.watch.measure()
+        [load] = await api.get("/v1/load")
+        assert (load["full"], load["busy"]) == (None, None)
+
+
 async def test_an_idle_node_tells_no_wait_and_no_highest_rate(tmp_path):
     async with asked(tmp_path) as api:
         api.world.loop_use = LoopUse(busy=0.009, cores=0.009, longest_lag=0.0, usual_lag=0.0)

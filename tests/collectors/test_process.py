@@ -65,6 +65,27 @@ async def test_process_metrics_without_proc_are_unknown(monkeypatch: pytest.Monk
     assert counts.net_in is counts.net_out is counts.disk_written is None
 
 
+async def test_the_usual_lag_is_unknown_during_the_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(process, "LAG_SECONDS", 0.001)
+    watching = ProcessMetrics(Registry())
+
+    async def measured() -> None:
+        async with asyncio.timeout(5):
+            while watching.counts().loop_lag is None:
+                await asyncio.sleep(0)
+
+    watching.start()
+    try:
+        await measured()
+        assert watching.loop_use().usual_lag is None
+        watching.forget_start()
+        assert watching.loop_use().usual_lag is None
+        await measured()
+        assert watching.loop_use().usual_lag is not None
+    finally:
+        watching.stop()
+
+
 async def test_the_worst_lag_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "LAG_SECONDS", 0.001)
     watching = ProcessMetrics(Registry())
