@@ -40,17 +40,17 @@ class TopicActivity:
     """Nodes that did not answer, or are too old to tell their tiers."""
 
     def tiers_of(self, health: TopicHealth) -> TierSums | None:
-        """Returns None if a partition has no leader, or its leader did not tell."""
-        untold = self.without_tiers
-        if health.leaderless or (untold and any(partition.leader in untold for partition in health.topic.partitions)):
-            return None
-        return self.tiers.get(health.topic.name) or TierSums()
+        return (self.tiers.get(health.topic.name) or TierSums()) if _is_told(health, self.without_tiers) else None
 
     def of(self, health: TopicHealth) -> TopicSums | None:
-        """Returns None if a leader of the topic did not answer."""
-        if self.silent and any(partition.leader in self.silent for partition in health.topic.partitions):
-            return None
-        return self.sums.get(health.topic.name, _NOTHING)
+        return self.sums.get(health.topic.name, _NOTHING) if _is_told(health, self.silent) else None
+
+
+def _is_told(health: TopicHealth, silent: frozenset[int]) -> bool:
+    """Returns False if a partition has no leader or a silent one, because a sum would then be too small."""
+    if health.leaderless:
+        return False
+    return not silent or all(partition.leader not in silent for partition in health.topic.partitions)
 
 
 _NOTHING: Final = TopicSums("")

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
+from sprawl.api.topic_activity import TopicActivity, TopicSums
 from tests.api.asked import RESTRICTED, asked
 
 
@@ -70,3 +72,10 @@ async def test_the_topic_of_the_registry_is_internal(tmp_path: Path) -> None:
         assert await api.get("/v1/topic-activity?only=own") == []
         cluster = await api.get("/v1/cluster")
         assert cluster["topics"] == cluster["internal_topics"]
+
+
+def test_a_topic_without_all_its_leaders_has_no_partial_sums() -> None:
+    known = TopicActivity({"t": TopicSums("t", bytes=5)}, {})
+    topic = SimpleNamespace(name="t", partitions=[SimpleNamespace(leader=1), SimpleNamespace(leader=-1)])
+    health = SimpleNamespace(topic=topic, leaderless=1)
+    assert (known.of(health), known.tiers_of(health)) == (None, None)

@@ -13,6 +13,7 @@ from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.contract.tiers import BucketSummary, TierFinding
+from sprawl.contract.topics import TopicTiers
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.tiered import list_tiered, topic_tiers
@@ -42,7 +43,15 @@ def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = No
 
     Example: `sprawl-admin tier usage`
     """
-    listed(where, topic_tiers, output, watch)
+
+    async def rows(session: Session) -> list[TopicTiers]:
+        topics = await topic_tiers(session)
+        if unknown := sum(topic.bucket_bytes is None for topic in topics):
+            reason = "a partition has no leader, or its leader does not answer or is older than 0.5.0"
+            typer.echo(f"incomplete: {unknown} of {len(topics)} topics lack figures, because {reason}", err=True)
+        return topics
+
+    listed(where, rows, output, watch)
 
 
 @app.command("verify")
