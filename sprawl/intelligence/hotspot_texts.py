@@ -40,7 +40,7 @@ def no_forecast(busy_minutes: int, problem: str) -> str:
     if busy_minutes < BUSY_MINUTES:
         return f"no forecast yet: the first one needs up to {FIRST_MINUTES - busy_minutes} more minutes of traffic"
     left = FIRST_MINUTES - BUSY_MINUTES
-    return f"no forecast yet: the forecaster has too few recent reports; with traffic it needs up to {left} minutes"
+    return f"no forecast yet: the forecaster waits for two steps with traffic, for up to {left} minutes"
 
 
 def calm(source: HotspotSource) -> str:
@@ -50,7 +50,7 @@ def calm(source: HotspotSource) -> str:
 def hotspot_line(name: str, course: LoadCourse, rise: LoadRise, now_ms: int) -> str:
     change = f"from {_rate(rise.usual, course.measure)} to {_rate(rise.peak, course.measure)}"
     if rise.chance is None or rise.reason is None:
-        return f"{name} is hot now: {change}"
+        return f"{name} is hot now: {change}; its forecast is by {SOURCES[course.source]}"
     minutes = round((rise.at - now_ms) / 60_000)
     when = "at any moment" if minutes < 1 else f"in about {minutes} min"
     why = f"{_REASONS[rise.reason]}, by {SOURCES[course.source]}"

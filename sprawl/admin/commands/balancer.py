@@ -25,6 +25,12 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
     """
     state = ask(where, "GET", "/v1/balancer", answer=BalancerState)
     plan, size = state.plan, state.size
+    if state.looked_at is None and state.mode != "off":
+        typer.echo(
+            "the balancer has not looked at the cluster yet: it needs two nodes, and a new controller first waits for "
+            "sprawl.balancer.interval.ms. `sprawl-admin balancer plan` looks now",
+            err=True,
+        )
     facts = {
         "mode": state.mode,
         "paused": state.paused,
