@@ -109,7 +109,7 @@ class NodeLoadMetrics:
         full = None
         if use.used is not None and wait is not None:
             latency = record_latency(wait, answer, delay.pause, delay.in_sockets)
-            full = fullness(use.used, latency, delay.unpaused_seconds / seconds, producers, seconds, within_ms / 1000)
+            full = fullness(use.used, latency, delay.lone_batch_seconds / seconds, producers, seconds, within_ms / 1000)
         self.latest = NodeLoad(
             busy=None if use.busy is None else round(use.busy, 3),
             cores=None if use.cores is None else round(use.cores, 3),

@@ -5,7 +5,7 @@ so a busy node may take many times its traffic. Three limits remain, and the nea
 
 - the delay of records, from the waits and pauses that the pacer has measured (`wire/pacing.py`);
 - the busy time that no gathering can save;
-- the time for producers that take no pauses. Their records show no delay until the node is nearly full.
+- the time for producers that send a request for each batch. Their records show no delay until the node is nearly full.
 
 docs/decisions/0048-busy-time.md has the measurements behind the constants.
 """
@@ -38,11 +38,11 @@ def record_latency(wait: float, answer: float, pause: float, in_sockets: float) 
 
 
 def fullness(
-    busy: float, latency: float, unpaused: float, producers: Sequence[ProducerCounts], seconds: float, within: float
+    busy: float, latency: float, lone: float, producers: Sequence[ProducerCounts], seconds: float, within: float
 ) -> float:
     """Returns 1 for a node that just keeps the latency `within`.
 
-    `producers` have sent their counts in `seconds`. Those that take no pauses had the part `unpaused` of that time."""
+    `producers` have sent their counts in `seconds`. Requests with lone batches took the part `lone` of that time."""
     by_time = busy / FULL_BUSY
     late = latency / within
     # Below the limit, the latency grows about with the square of the traffic.
@@ -50,15 +50,15 @@ def fullness(
     cost = sum(counts.cost for counts in producers)
     least_cost = sum(_least_cost(counts, seconds / within) for counts in producers)
     by_cost = by_time * least_cost / cost if cost else by_time
-    return max(by_delay, by_cost, min(_by_unpaused(unpaused, producers), by_time))
+    return max(by_delay, by_cost, min(_by_lone_batches(lone, producers), by_time))
 
 
-def _by_unpaused(unpaused: float, producers: Sequence[ProducerCounts]) -> float:
+def _by_lone_batches(lone: float, producers: Sequence[ProducerCounts]) -> float:
     """Returns the rate as a part of that at which batches take all of `_PRODUCING_PART`.
 
     Batches grow more slowly than records, because `linger.ms` adds records to each in proportion to the rate."""
     batch_records = sum(counts.records for counts in producers) / max(sum(counts.batches for counts in producers), 1)
-    return min(1 - max(batch_records, 1.0) * (1 - unpaused / _PRODUCING_PART), _MOST_WITHOUT_DELAY)
+    return min(1 - max(batch_records, 1.0) * (1 - lone / _PRODUCING_PART), _MOST_WITHOUT_DELAY)
 
 
 def _least_cost(counts: ProducerCounts, turns: float) -> float:

@@ -4,7 +4,7 @@ A record that waits in front of the node is a finished small batch. A record tha
 almost nothing more. Like CoDel (RFC 8289), the pacer acts on a standing queue and leaves bursts alone. It measures only
 the wait until a request starts, so slow disks, replicas and object stores cause no pacing.
 
-- Java's producers obey `throttle_time_ms` (KIP-219). Each gets one turn in a round, and the turns are evenly spread.
+- Java's producers before 4.4 silently obey `throttle_time_ms` (KIP-219). They get evenly spread turns in a round.
 - librdkafka gathers only while its socket is full. Its receive buffer shrinks to the bytes of a short time.
 
 docs/decisions/0061-pacing.md has the reasons for the constants.
@@ -12,6 +12,7 @@ docs/decisions/0061-pacing.md has the reasons for the constants.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import fsum, inf
@@ -41,17 +42,25 @@ _BUFFERED_SECONDS: Final = 0.005
 _SMALLEST_BUFFER: Final = 8 * 1024
 _CLIENT_SOCKET_BYTES: Final = 512 * 1024
 """Usual content of a client's full socket on Linux. The node cannot see it."""
-_OBEYS_PAUSES: Final = "apache-kafka-java"
-"""kafka-python obeys, too, but logs a warning for each pause."""
+_JAVA: Final = "apache-kafka-java"
+_JAVA_WARNS_SINCE: Final = (4, 4)
+_VERSION: Final = re.compile(r"([0-9]{1,3})\.([0-9]{1,3})")
+
+
+def pauses_silently(software: str, version: str) -> bool:
+    """Returns True if the client obeys pauses. Java from 4.4 on and kafka-python would log a warning for each."""
+    numbers = _VERSION.match(version)
+    return software == _JAVA and numbers is not None and (int(numbers[1]), int(numbers[2])) < _JAVA_WARNS_SINCE
 
 
 class ProducerPace:
     """One connection's requests in the present interval, and the pacer's decisions about the connection."""
 
-    def __init__(self, software: str, is_relay: bool, is_transactional: bool) -> None:
+    def __init__(self, is_silent: bool, is_relay: bool, is_transactional: bool) -> None:
+        """`is_silent`: the client `pauses_silently`."""
         self.is_relay = is_relay
         """The node at the other end pauses its clients."""
-        self.takes_pauses = is_relay or (software == _OBEYS_PAUSES and not is_transactional)
+        self.takes_pauses = is_relay or (is_silent and not is_transactional)
         """False for a transactional producer too, because a pause would hold up its commit."""
         self.requests = 0
         self.backlogged = 0
@@ -95,8 +104,8 @@ class ProduceDelay:
     pause: float
     paced_producers: int
     """Most connections that had pauses or a smaller buffer at the same time."""
-    unpaused_seconds: float
-    """The node's total time for the requests of producers that take no pauses."""
+    lone_batch_seconds: float
+    """The node's total time for producers that send a request for each batch, and take no pauses."""
 
 
 class _DelaySums:
@@ -107,7 +116,7 @@ class _DelaySums:
         self.in_sockets = 0.0
         self.pause = 0.0
         self.paced_producers = 0
-        self.unpaused_seconds = 0.0
+        self.lone_batch_seconds = 0.0
 
 
 class Pacer:
@@ -169,7 +178,7 @@ class Pacer:
             weight * sums.in_sockets / count,
             sums.pause / count,
             sums.paced_producers,
-            sums.unpaused_seconds,
+            sums.lone_batch_seconds,
         )
 
     def _end_interval(self, now: float) -> None:
@@ -186,8 +195,8 @@ class Pacer:
             if pace.gathers and pace.takes_pauses:
                 gathering += not pace.is_relay
                 obeying_cost += pace.cost
-            if not pace.takes_pauses:
-                self._sums.unpaused_seconds += pace.cost
+            if pace.batches <= pace.requests and not pace.takes_pauses:
+                self._sums.lone_batch_seconds += pace.cost
             self._judge_backlog(pace, now, seconds)
             paced += pace.buffered_rate > 0 or pace.turn_at > self._began
             pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0

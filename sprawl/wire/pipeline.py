@@ -25,7 +25,7 @@ from sprawl.wire.dispatch import (
     logged_failure,
 )
 from sprawl.wire.memory import RequestMemory
-from sprawl.wire.pacing import ProducerPace
+from sprawl.wire.pacing import ProducerPace, pauses_silently
 from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
@@ -156,9 +156,8 @@ class Pipeline:
         pace = self._pace
         if pace is None:
             context = connection.context
-            pace = ProducerPace(
-                context.software_name, context.relayed is not None, request.transactional_id is not None
-            )
+            is_silent = pauses_silently(context.software_name, context.software_version)
+            pace = ProducerPace(is_silent, context.relayed is not None, request.transactional_id is not None)
             self._pace = pace
         batches = 0
         for topic in request.topic_data:

@@ -14,8 +14,8 @@ def producer(requests, batches, records, *, record_bytes=1000, connections=8):
     return ProducerCounts("shop", "", "", requests, batches, records, records * record_bytes, set(range(connections)))
 
 
-def full(busy, latency, *producers, unpaused=0.0):
-    return fullness(busy, latency, unpaused, producers, 1.0, 0.1)
+def full(busy, latency, *producers, lone=0.0):
+    return fullness(busy, latency, lone, producers, 1.0, 0.1)
 
 
 LONE_RECORDS = producer(1200, 1300, 1330)
@@ -42,12 +42,12 @@ def test_a_busy_node_is_as_full_as_its_records_are_late(latency, expected):
 
 
 @pytest.mark.parametrize(
-    ("batches", "records", "unpaused", "expected"),
+    ("batches", "records", "lone", "expected"),
     [(12_400, 15_000, 0.31, 0.37), (18_500, 25_000, 0.4, 0.48), (20_000, 200_000, 0.9, 0.7)],
 )
-def test_producers_without_pauses_fill_a_node_before_a_delay_shows(batches, records, unpaused, expected):
+def test_requests_with_lone_batches_fill_a_node_before_a_delay_shows(batches, records, lone, expected):
     librdkafka = producer(batches, batches, records, record_bytes=100)
-    assert full(0.99, 0.003, librdkafka, unpaused=unpaused) == pytest.approx(expected, abs=0.01)
+    assert full(0.99, 0.003, librdkafka, lone=lone) == pytest.approx(expected, abs=0.01)
 
 
 def test_pauses_and_full_sockets_count_as_latency():

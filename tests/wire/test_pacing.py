@@ -22,7 +22,7 @@ STEP = INTERVAL_SECONDS / 8
 def producer(software=JAVA, *, is_relay=False, is_transactional=False, **traffic):
     """The defaults flood a node with small batches."""
     usual = {"batches": 50, "size": 20_000, "cost": STEP / 4, "overlaps": True, "has_backlog": False}
-    return SimpleNamespace(pace=ProducerPace(software, is_relay, is_transactional), traffic=usual | traffic)
+    return SimpleNamespace(pace=ProducerPace(software == JAVA, is_relay, is_transactional), traffic=usual | traffic)
 
 
 class Node:
@@ -148,9 +148,10 @@ def test_a_full_socket_of_a_minority_adds_nothing_to_the_usual_delay():
     assert node.pacer.take_delay().in_sockets == 0
 
 
-def test_only_the_time_for_producers_without_pauses_counts_as_unpaused():
-    node = Node(producer("librdkafka", cost=STEP / 4), producer(cost=STEP / 2)).run(2, 0)
-    assert node.pacer.take_delay().unpaused_seconds == pytest.approx(0.5, abs=0.03)
+def test_the_time_for_lone_batches_leaves_out_producers_that_gather():
+    lone, paused = producer("librdkafka", batches=1, cost=STEP / 4), producer(batches=1)
+    node = Node(lone, paused, producer("franz-go")).run(2, 0)
+    assert node.pacer.take_delay().lone_batch_seconds == pytest.approx(0.5, abs=0.03)
 
 
 def test_full_batches_keep_their_buffer():
@@ -162,12 +163,13 @@ def test_full_batches_keep_their_buffer():
 class FloodedNode:
     """Each request takes 8 ms, and two connections send five at a time."""
 
-    def __init__(self, transactional_id=None):
+    def __init__(self, transactional_id=None, version="4.3.2"):
         turns = ProduceTurns()
         self.responses = []
         self.clients = [Harness({ApiKey.PRODUCE: self._produce}, ConnectionLimits(), turns=turns) for _ in range(2)]
         for client in self.clients:
             client.connection.context.software_name = JAVA
+            client.connection.context.software_version = version
         topics = [TopicProduceData(name="t", partition_data=[PartitionProduceData(index=0, records=b"")])]
         request = ProduceRequest(transactional_id=transactional_id, acks=1, topic_data=topics)
         self._request = b"".join(frame_request(1, "shop", request, 9))
@@ -193,6 +195,11 @@ async def test_a_pause_is_told_in_the_response_and_mutes_nothing():
     assert not any(times[:30])
     assert 0 < max(times) <= LONGEST_ROUND * 1000
     assert all(client.transport.reading for client in node.clients)
+
+
+@pytest.mark.parametrize("version", ["4.4.0", "4.10.1", "5.0.0-SNAPSHOT", "unknown"])
+async def test_a_java_client_that_may_log_each_pause_gets_none(version):
+    assert not any(await FloodedNode(version=version).throttle_times())
 
 
 async def test_transactions_get_no_pause():
