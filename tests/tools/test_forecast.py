@@ -239,7 +239,7 @@ def replayed(forecast: str | None) -> ReplayOutcome:
     rng = np.random.default_rng(2)
     load = traffic([a_source()], rng, 2)
     assert load is not None
-    return run(load, cluster_for(load.load, rng, 0.93), forecast, PolicySettings())
+    return run(load, cluster_for(load.load, rng), forecast, PolicySettings())
 
 
 def test_balancer_with_right_forecast_has_less_overload_than_reactive_one() -> None:
