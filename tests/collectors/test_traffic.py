@@ -195,4 +195,4 @@ async def test_a_request_whose_connection_ends_at_once_leaves_nothing_behind(rec
     close_unstarted(answering)
     del work, answering
     gc.collect()
-    assert not [str(each.message) for each in recwarn]
+    assert not [str(each.message) for each in recwarn if "never awaited" in str(each.message)]

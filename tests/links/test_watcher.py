@@ -113,7 +113,8 @@ async def test_a_controller_that_resigns_leaves_no_errors_for_the_log(caplog: py
     with suppress(ApiError):
         await watcher._follow([ORDERS, ORDERS])
     gc.collect()
-    assert "never retrieved" not in caplog.text
+    # The garbage of earlier tests may be logged too.
+    assert not [message for message in caplog.messages if "never retrieved" in message and "resigned" in message]
 
 
 @pytest.mark.parametrize(("target", "followed"), [(None, "1 topic "), ("invoices", "0 topics")])

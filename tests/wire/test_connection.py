@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import inspect
 import logging
 import ssl
 import struct
-import warnings
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -427,21 +427,19 @@ async def test_work_that_is_cancelled_before_it_begins_leaves_no_coroutine_behin
     """Otherwise Python would warn of a coroutine that was never awaited, in the next test."""
     begun = []
 
-    async def slow(context: RequestContext, request: Any) -> Response:
-        begun.append(request)
+    async def slow() -> Response:
+        begun.append(True)
         return HeartbeatResponse()
 
-    harness = Harness({ApiKey.HEARTBEAT: slow}, ConnectionLimits())
-    with warnings.catch_warnings(record=True) as warned:
-        warnings.simplefilter("always")
-        harness.request(1, HeartbeatRequest(), 4)
-        work = [task for task in asyncio.all_tasks() if task is not asyncio.current_task()]
-        for task in work:
-            task.cancel()
-        await asyncio.gather(*work, return_exceptions=True)
-        del work, task
-        gc.collect()
-    assert (begun, warned) == ([], [])
+    coroutine = slow()
+    harness = Harness({ApiKey.HEARTBEAT: lambda context, request: coroutine}, ConnectionLimits())
+    earlier = asyncio.all_tasks()
+    harness.request(1, HeartbeatRequest(), 4)
+    work = asyncio.all_tasks() - earlier
+    for task in work:
+        task.cancel()
+    await asyncio.gather(*work, return_exceptions=True)
+    assert (begun, inspect.getcoroutinestate(coroutine)) == ([], inspect.CORO_CLOSED)
 
 
 async def test_a_lost_connection_gives_its_memory_back_and_cancels_its_work() -> None:
