@@ -8,8 +8,9 @@ from uuid import uuid4
 
 import pytest
 from confluent_kafka import Producer
+from confluent_kafka.admin import AdminClient
 
-from compat_tests.conftest import MakeTopic
+from compat_tests.conftest import create_topic
 from compat_tests.waiting import until
 
 
@@ -53,8 +54,9 @@ def terminal() -> Iterator[Terminal]:
 
 
 @pytest.mark.feature("admin: topics")
-def test_topics_are_listed_and_described(terminal: Terminal, new_topic: MakeTopic, bootstrap: str) -> None:
-    topic = new_topic(partitions=3)
+def test_topics_are_listed_and_described(terminal: Terminal, admin: AdminClient, bootstrap: str) -> None:
+    # The screen shows only the first topics by name, and other tests have left hundreds.
+    topic = create_topic(admin, f"0-kaskade-{uuid4().hex[:8]}", partitions=3)
     terminal.run("kaskade", "admin", "-b", bootstrap)
     terminal.shows("Topics [", topic)
     terminal.press("d")
