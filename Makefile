@@ -20,23 +20,27 @@ COMPILE := $(BIN)/python -c 'import sprawl.node.node, sprawl.server.process, spr
 COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
 WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
 PYTEST_ARGS ?=
-CORES := $(shell getconf _NPROCESSORS_ONLN)
-# One more than there are cores, as a third of what most unit tests take is waiting.
-WORKERS := $(shell expr $(CORES) + 1)
+# `make test` runs the QUICK tests, and `make test-all` adds all others.
+QUICK := not needs and not long
+UNIT := $(BIN)/pytest tests -n auto --dist worksteal --timeout-method=thread
+COMPAT := $(BIN)/pytest compat_tests -n auto --dist loadgroup --no-loadscope-reorder
+# Simulated worlds follow from their seed and from the order of sets, which Python otherwise draws for each process.
+# Threads of NumPy and LightGBM would spin while they wait for a core that other workers use.
+STEADY := PYTHONHASHSEED=0 OMP_NUM_THREADS=1 OPENBLAS_NUM_THREADS=1 OMP_WAIT_POLICY=PASSIVE
 # Tests start hundreds of processes, which would compile the same files again and again where nobody keeps the result.
 export PYTHONDONTWRITEBYTECODE :=
 
-BENCHES := $(filter-out __init__ server kafka_dist sprawl_server,$(basename $(notdir $(wildcard tools/bench/*.py))))
+BENCHES := $(filter-out __init__ kafka_dist,$(basename $(notdir $(wildcard tools/bench/*.py))))
 
 DATA ?= data
 LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start demo hello check test lint unit oldest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest compat-rest oldest newest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-8s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
 	@echo "Settings of make start: DATA=$(DATA) LISTENERS=$(LISTENERS) HTTP=$(HTTP) ARGS='--set num.partitions=4' SPRAWL_COMPILE=0"
 
@@ -59,7 +63,8 @@ $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
 
 $(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
 	@echo "Installing Sprawl and all that its tests need into $(VENV): a minute or two, this once."
-	@$(PIP) uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --constraint $(LOCK) --editable '.[dev]' \
+	@$(PIP) --constraint $(LOCK) uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) \
+		--constraint $(LOCK) --build-constraints $(LOCK) --editable '.[dev]' \
 		|| $(PIP) --constraint $(LOCK) --editable '.[dev]'
 	@$(COMPILE)
 	@touch $(BROKER) $@
@@ -79,22 +84,19 @@ hello: $(BROKER) ## write a record to this broker, and read it
 	$(BIN)/sprawl-admin topic produce hello --value "Hello from $$(hostname)"
 	$(BIN)/sprawl-admin topic consume hello
 
-# Most tests in these folders start whole nodes or other programs.
-SLOW_TESTS := admin api deploy docs intelligence objects reading server sql testing tools
-check: lint ## the quick checks, within five minutes: lint, and most unit tests
-	@$(MAKE) --no-print-directory unit PYTEST_ARGS="-q --ignore-glob='*_simulated.py' $(addprefix --ignore=tests/,$(SLOW_TESTS))"
+check: lint test ## lint, and the quick tests
 
-test: export REPEATED_TESTS := $(CURDIR)/$(VENV)/repeated-tests.txt
-test: ## run all checks: lint, unit and simulation tests, real clients
-	@# MinIO is built while .venv is made, and Kafka fetched while the code is looked at: none of them fills all cores.
-	@$(MAKE) --no-print-directory --jobs=5 minio emulators kafka lint compiled
-	@: > "$$REPEATED_TESTS"
-	@$(MAKE) --no-print-directory unit
-	@$(MAKE) --no-print-directory oldest
-	@$(MAKE) --no-print-directory compat
-	@cat "$$REPEATED_TESTS"
+test: $(TOOLS) ## the quick tests, within ten minutes: logic, simulated clusters, stored formats, Python clients
+	$(STEADY) $(UNIT) -m '$(QUICK)' $(PYTEST_ARGS); unit=$$?; \
+	$(COMPAT) -m '$(QUICK)' $(PYTEST_ARGS) && exit $$unit
 
-lint: export MYPY_NUM_WORKERS := $(CORES)
+test-all: ## all checks of CI; goes on after a failure, and names all failures at the end
+	@.ci/run --no-install
+
+test-release: newest search ## before a release: newest libraries, new examples, and a shuffled order
+	seed=$$(date +%s); echo "--shuffle $$seed"; $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"
+
+lint: export MYPY_NUM_WORKERS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 lint: $(TOOLS) ## check style, types and imports
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -102,18 +104,15 @@ lint: $(TOOLS) ## check style, types and imports
 	$(BIN)/mypy || { test $$? -eq 2 && MYPY_NUM_WORKERS=0 $(BIN)/mypy; }
 	$(BIN)/lint-imports
 
-# Simulated worlds follow from their seed and from the order of sets, which Python otherwise draws for each process.
-unit: export PYTHONHASHSEED := 0
-# Threads of NumPy and LightGBM would spin while they wait for a core that other workers use.
-unit: export OMP_NUM_THREADS := 1
-unit: export OPENBLAS_NUM_THREADS := 1
-unit: export OMP_WAIT_POLICY := PASSIVE
-unit: $(TOOLS) ## run unit and simulation tests
-	$(BIN)/python -m tools.run_tests tests -n $(WORKERS) --dist worksteal --timeout-method=thread $(PYTEST_ARGS)
+unit: $(TOOLS) ## run all of tests/
+	$(STEADY) $(UNIT) $(PYTEST_ARGS)
+
+unit-rest: $(TOOLS)
+	$(STEADY) $(UNIT) -m 'not ($(QUICK))'
 
 search: export HYPOTHESIS_PROFILE := search
 search: $(TOOLS) ## run the property tests with new random examples
-	$(BIN)/pytest tests -n $(WORKERS) -m hypothesis $(PYTEST_ARGS)
+	$(BIN)/pytest tests -n auto -m hypothesis $(PYTEST_ARGS)
 
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
 COMPILED := cramjam crc32c cryptography google-re2 lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop zstandard
@@ -123,15 +122,13 @@ $(OLDEST): pyproject.toml | $(TOOLS)
 		$(addprefix --only-binary ,$(COMPILED)) --target $@ -r pyproject.toml --extra otel --extra schemas
 	@touch $@
 
-# The versions that pip installs without the lock file.
-$(NEWEST): pyproject.toml | $(TOOLS)
-	@rm -rf $@
-	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --target $@ -r pyproject.toml --extra sql
-	@touch $@
+newest: $(TOOLS) ## test with the libraries that pip installs today without the lock file
+	@rm -rf $(NEWEST)
+	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --target $(NEWEST) -r pyproject.toml --extra sql
+	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n auto tests/sql tests/test_start.py tests/storage tests/admin tests/api
 
-oldest: $(OLDEST) $(NEWEST) ## test with the oldest libraries that pyproject.toml allows, and with the newest
-	PYTHONPATH="$(CURDIR)/$(NEWEST)" $(BIN)/pytest -n $(WORKERS) tests/sql tests/test_start.py tests/storage/test_log.py
-	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n $(WORKERS) tests/protocol/test_compression.py tests/protocol/test_records.py \
+oldest: $(OLDEST) ## test with the oldest libraries that pyproject.toml allows
+	PYTHONPATH="$(CURDIR)/$(OLDEST)" $(BIN)/pytest -n auto tests/protocol/test_compression.py tests/protocol/test_records.py \
 		tests/storage/test_compaction.py tests/storage/test_index_store.py tests/storage/test_log.py tests/storage/test_recovery.py \
 		tests/collectors/test_otel.py tests/schemas tests/security/test_bearer.py tests/wire/test_certificates.py \
 		tests/admin/test_every_command.py
@@ -148,9 +145,12 @@ emulators: | $(BIN)/python ## fetch fake-gcs-server and Azurite, for tests of gs
 compiled: $(TOOLS) ## compile the data path, and print the directory for PYTHONPATH
 	@$(BIN)/python -m tools.compiled
 
-compat: $(TOOLS) minio emulators ## test real clients with a real, compiled broker, and print the matrix
-	$(COMPILED_BUILD) && $(WITH_BUILD) \
-	$(BIN)/python -m tools.run_tests compat_tests -n 3 --dist loadgroup --no-loadscope-reorder $(PYTEST_ARGS)
+compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled broker, and write the matrix
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) $(or $(PYTEST_ARGS),--write-matrix)
+
+# The clients' features are tested again, because the broker of `make test` is not compiled.
+compat-rest: $(TOOLS)
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m 'feature or not ($(QUICK))'
 
 kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; names missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 
 ABOUT_ONE_NODE = {
     "test_java_and_librdkafka_clients_push_subscribed_metrics": "reads the metrics of one node",
@@ -47,7 +47,7 @@ class BalancedServer(SprawlServer):
         self.nodes = [SprawlServer(directory), *(SprawlServer(directory / f"node-{number}") for number in (2, 3))]
         self.http_port = self.nodes[0].http_port
         self._secret = secrets.token_hex(24)
-        self._ports: dict[tuple[int, str], int] = defaultdict(free_port)
+        self._ports: dict[tuple[int, str], int] = defaultdict(leased_port)
         """By node and listener."""
 
     def command(self) -> list[str]:

@@ -14,7 +14,7 @@ import pytest
 
 from compat_tests.balanced import BalancedServer
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, KafkaUnavailableError, obtain
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
 
 Server = SprawlServer | KafkaServer
 

@@ -9,7 +9,6 @@ import functools
 import importlib.metadata
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,7 +16,7 @@ from pathlib import Path
 
 import confluent_kafka
 
-from tools.bench.kafka_dist import KafkaUnavailableError, obtain
+from tools.bench.kafka_dist import obtain
 
 PROGRAMS = Path(__file__).resolve().parent / "programs"
 
@@ -80,27 +79,13 @@ CLIENTS = (
 )
 
 
-@functools.cache
-def why_absent(client: str) -> str | None:
-    """Returns the reason why this client cannot run on this machine; None if it can."""
-    if client in ("java", "java_tools"):
-        return _java_absent()
-    programs = {
-        "kcat": ["kcat"],
-        "franz": ["go"],
-        "sarama": ["go"],
-        "node": ["node"],
-        "kaskade": ["kaskade", "tmux"],
-    }
-    missing = [program for program in programs.get(client, ()) if shutil.which(program) is None]
-    return f"{' and '.join(missing)} {'is' if len(missing) == 1 else 'are'} not installed" if missing else None
-
-
-def _java_absent() -> str | None:
-    if shutil.which("javac") is None:
-        return "no Java compiler (javac) is installed"
-    try:
-        obtain()
-    except KafkaUnavailableError as missing:
-        return str(missing)
-    return None
+NEEDS = {
+    "java": ("java",),
+    "java_tools": ("java",),
+    "kcat": ("kcat",),
+    "franz": ("go",),
+    "sarama": ("go",),
+    "node": ("node", "npm"),
+    "kaskade": ("kaskade", "tmux"),
+}
+"""Each test of one of these clients gets the marker `needs`."""

@@ -4,9 +4,7 @@ topics."""
 from __future__ import annotations
 
 import itertools
-import os
 import re
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -17,10 +15,6 @@ from compat_tests import brokers
 from compat_tests.balanced import ABOUT_ONE_NODE
 from compat_tests.brokers import Server
 from compat_tests.matrix import Matrix
-
-# Each node that a test starts would compile 600 modules. `make` allows this, too; other shells may forbid it.
-os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-sys.dont_write_bytecode = False
 
 MakeTopic = Callable[..., str]
 StartBroker = Callable[..., Server]
@@ -52,19 +46,18 @@ _FIRST = (
 """The longest groups. One that began last would keep one process busy while the others have nothing to do."""
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--write-matrix", action="store_true", help="write the results to docs/compatibility.md")
+
+
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", "feature(name): which row of the compatibility matrix this test is about")
     config.pluginmanager.register(Matrix(), "compatibility-matrix")
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Keeps the tests of a group in one process with `--dist loadgroup`, and begins with the longest groups.
-
-    Marks all tests here as starting real processes.
-    """
+    """Keeps the tests of a group in one process with `--dist loadgroup`, and begins with the longest groups."""
     for item in items:
-        if HERE in item.path.parents:
-            item.add_marker(pytest.mark.real_processes)
         if HERE in item.path.parents and item.get_closest_marker("xdist_group") is None:
             item.add_marker(pytest.mark.xdist_group(_group_of(item.path.relative_to(HERE).as_posix())))
         for beginning, reason in ABOUT_ONE_NODE.items() if brokers.TARGET == "balanced" else ():

@@ -3,8 +3,8 @@
 
 A pytest plugin. In: each test's report, with the client (its folder, or named by its marker) and the feature (its
 marker) attached as properties, so that it works across xdist workers. Out: a table in the terminal, and the page, which
-holds nothing that changes from run to run without cause (no times, no dates). The page is written only by a whole run
-against Sprawl.
+holds nothing that changes from run to run without cause (no times, no dates). The page is written only with
+`--write-matrix`, and for Sprawl.
 """
 
 from __future__ import annotations
@@ -19,7 +19,8 @@ from rich.console import Console
 from rich.table import Table
 
 from compat_tests import brokers
-from compat_tests.clients import CLIENTS, Client, why_absent
+from compat_tests.clients import CLIENTS, NEEDS, Client
+from tools.harness.needs import why_missing
 
 HERE = Path(__file__).resolve().parent
 PAGE = HERE.parent / "docs" / "compatibility.md"
@@ -84,12 +85,11 @@ Cell = dict[str, int]
 
 
 class Matrix:
-    """Collects outcomes while the tests run; at the end prints and, if the run was whole, writes."""
+    """Collects outcomes while the tests run; prints them at the end."""
 
     def __init__(self) -> None:
         self.cells: dict[tuple[str, str], Cell] = defaultdict(lambda: defaultdict(int))
         self.reasons: dict[str, set[str]] = defaultdict(set)
-        self.whole = False
 
     def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> None:
         for item in items:
@@ -108,21 +108,8 @@ class Matrix:
             # Clients leave sockets and event loops to the garbage collector; that is their matter.
             item.add_marker(pytest.mark.filterwarnings("ignore"))
             item.user_properties += [("client", client), ("feature", marker.args[0])]
-            if (reason := why_absent(client)) is not None:
-                item.add_marker(pytest.mark.skip(reason=reason))
-
-    def pytest_collection_finish(self, session: pytest.Session) -> None:
-        self._look_whether_whole(session.config, {item.path for item in session.items})
-
-    @pytest.hookimpl(optionalhook=True)
-    def pytest_xdist_node_collection_finished(self, node: Any, ids: list[str]) -> None:
-        """With pytest-xdist, every worker collects all tests."""
-        self._look_whether_whole(node.config, {HERE.parent / each.split("::")[0] for each in ids})
-
-    def _look_whether_whole(self, config: pytest.Config, files: set[Path]) -> None:
-        narrowed = config.option.keyword or config.option.markexpr or getattr(config.option, "lf", False)
-        named = any("::" in argument for argument in config.args)
-        self.whole = not narrowed and not named and files >= set(HERE.rglob("test_*.py"))
+            if client in NEEDS:
+                item.add_marker(pytest.mark.needs(*NEEDS[client]))
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         about = dict(report.user_properties)
@@ -138,7 +125,7 @@ class Matrix:
         clients = [client for client in CLIENTS if any(name == client.name for _, name in self.cells)]
         console = Console(file=terminalreporter._tw._file, width=max(140, terminalreporter._tw.fullwidth))
         console.print(self._table(clients))
-        if self.whole and brokers.TARGET == "sprawl":
+        if terminalreporter.config.getoption("write_matrix", False) and brokers.TARGET == "sprawl":
             PAGE.write_text(self.page())
             console.print(f"written: {PAGE.relative_to(HERE.parent)}")
 
@@ -147,7 +134,7 @@ class Matrix:
         lines = [
             "# Compatibility with clients",
             "",
-            "`make test` writes this page from the results of `compat_tests/`. Each test runs an unmodified client "
+            "`make compat` writes this page from the results of `compat_tests/`. Each test runs an unmodified client "
             "against a broker of",
             "`sprawl start`. The same tests pass with Apache Kafka (`SPRAWL_COMPAT_TARGET=kafka`),",
             "and with [diskless topics](how-to/diskless.md) (`SPRAWL_COMPAT_TARGET=diskless`).",
@@ -204,4 +191,4 @@ def _coloured(cell: Cell | None) -> str:
 
 
 def _version(client: Client) -> str:
-    return "not here" if why_absent(client.name) else client.version_of()
+    return "not here" if any(map(why_missing, NEEDS.get(client.name, ()))) else client.version_of()

@@ -11,18 +11,15 @@ import gc
 import inspect
 import logging
 import os
-import sys
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
 from importlib import import_module
 from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-# Each node that a test starts would compile 600 modules. `make` allows this, too; other shells may forbid it.
-os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
-sys.dont_write_bytecode = False
+from tools.harness.sprawl_server import SprawlServer
 
 settings.register_profile(
     "search", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=False, print_blob=True
@@ -83,3 +80,17 @@ def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
 def routing(request: pytest.FixtureRequest) -> str:
     """Runs the tests of a cluster of several nodes with each value of `sprawl.routing`."""
     return str(request.param)
+
+
+@pytest.fixture
+def start_sprawl(tmp_path: Path) -> Iterator[Callable[..., SprawlServer]]:
+    """Runs `sprawl start` with some options, and does not wait. All starts of a test have one directory and one log."""
+    with ExitStack() as ending:
+
+        def start(*options: str, port: int | None = None, nodes: int = 1) -> SprawlServer:
+            server = SprawlServer(tmp_path, port=port, nodes=nodes, options=options)
+            ending.callback(server.kill)
+            server.start(wait=False)
+            return server
+
+        yield start

@@ -2,21 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-import pytest
-
 from tools.bench.kafka_dist import obtain
-
-_COMPLETE = sorted((Path(__file__).parents[1] / ".cache" / "kafka").glob("*/complete"))
-
-needs_kafka = pytest.mark.skipif(
-    shutil.which("java") is None or not _COMPLETE,
-    reason="needs java, and Kafka in .cache/kafka (`make kafka` fetches it)",
-)
 
 
 def dump_log_segments(files: Sequence[Path], *options: str) -> str:

@@ -14,7 +14,8 @@ from sprawl.controller.wanted_replicas import all_wanted, fewest_replicas
 from sprawl.metadata.growth_minimum import GROWTH_MINIMA
 from sprawl.server.data_directory import moving_node
 from sprawl.server.first_member import move_below
-from tests.test_lost_majority_simulated import is_ready, quorum_of, until
+from tests.test_lost_majority_simulated import is_ready, quorum_of
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster
 from tools.simulate.planting import Mutant, planted
@@ -38,14 +39,14 @@ class YoungCluster:
 
     async def begin(self) -> None:
         self.cluster.start()
-        await until(lambda: is_ready(self.first))
+        await eventually(lambda: is_ready(self.first))
         await create(self.links, partitions=2, replicas=-1, min_isr=2)
         self.producer = asyncio.create_task(SimulatedProducer(self.runtime, self.names, 0, self.seen, pause=0.1).run())
         await self.until_more_is_acknowledged()
 
     async def until_more_is_acknowledged(self) -> None:
         wanted = len(self.seen.acknowledged) + 10
-        await until(lambda: len(self.seen.acknowledged) >= wanted)
+        await eventually(lambda: len(self.seen.acknowledged) >= wanted)
 
     async def check_records(self) -> None:
         self.producer.cancel()
@@ -79,7 +80,7 @@ def test_topics_without_a_number_grow_with_the_machines_and_outlive_the_first() 
                 await young.until_more_is_acknowledged()
             await create(young.links, partitions=1, replicas=-1, min_isr=2, topic=f"on-{machines}")
             assert fewest_replicas(quorum.image.topics[f"on-{machines}"]) == machines
-        await until(lambda: not any(all_wanted(quorum.image)) and len(quorum.voters) == 3)
+        await eventually(lambda: not any(all_wanted(quorum.image)) and len(quorum.voters) == 3)
         await young.until_more_is_acknowledged()
         assert [name for name, topic in quorum.image.topics.items() if fewest_replicas(topic) != 3] == ["named"]
         young.first.crash()
@@ -94,7 +95,7 @@ def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
     async def story(young: YoungCluster) -> None:
         quorum, second = quorum_of(young.first), young.cluster.join()
         second.start()
-        await until(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
+        await eventually(lambda: fewest_replicas(quorum.image.topics[TOPIC]) == 2)
         second.kill()
         await young.until_more_is_acknowledged()
         assert young.first.node is not None and young.first.node.services is not None
@@ -102,7 +103,7 @@ def test_writes_need_a_second_copy_only_once_there_is_a_third_replica() -> None:
         assert [entry.value for entry in describe_growth_minimum(services.settings, quorum.image, TOPIC)] == ["1"]
         second.start()
         young.cluster.join().start()
-        await until(lambda: not GROWTH_MINIMA.read(quorum.image))
+        await eventually(lambda: not GROWTH_MINIMA.read(quorum.image))
         await young.until_more_is_acknowledged()
         logs = [partition.log for partition in services.records.partitions]
         assert {log.config.min_insync_replicas for log in logs if log.topic == TOPIC} == {2}
@@ -134,7 +135,7 @@ async def move_with_a_power_failure_at_each_step(young: YoungCluster) -> None:
             assert wire.tripped, "a completed move was undone"
             move_below(runtime, DIRECTORY, 1, ())
         node.start()
-        await until(lambda: is_ready(node))
+        await eventually(lambda: is_ready(node))
         await young.check_records()
         node.kill()
         if not wire.tripped:

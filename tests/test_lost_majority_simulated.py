@@ -25,6 +25,7 @@ from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from sprawl.tiers.former_objects import former_backup
 from sprawl.tiers.verify_bucket import release_former_objects
 from sprawl_protocol import messages
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import CLUSTER_ID, DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
@@ -34,11 +35,6 @@ from tools.simulated_runtime.tripwire import Tripwire
 
 PARTITIONS = 4
 SECOND_DIRECTORY = "/second"
-
-
-async def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        await asyncio.sleep(0.1)
 
 
 def quorum_of(member: SimulatedMember) -> MetadataQuorum:
@@ -94,7 +90,9 @@ class Disaster:
 
     async def begin(self, replicas: int = 3, settings: dict[str, str] | None = None) -> None:
         self.cluster.start()
-        await until(lambda: all(map(is_ready, self.members.values())) and len(quorum_of(self.survivor).voters) >= 3)
+        await eventually(
+            lambda: all(map(is_ready, self.members.values())) and len(quorum_of(self.survivor).voters) >= 3
+        )
         await create(self.links, partitions=PARTITIONS, replicas=replicas, min_isr=2, settings=settings)
         runtime = self.world.driver.runtime
         self.producers = [
@@ -144,7 +142,7 @@ class Disaster:
     async def restart(self, *members: SimulatedMember) -> None:
         for member in members:
             member.restart()
-        await until(lambda: all(map(is_ready, members)))
+        await eventually(lambda: all(map(is_ready, members)))
 
     async def check_records(self) -> None:
         await self.stop_producers()
@@ -167,7 +165,7 @@ def tell(story: Callable[[Disaster], Awaitable[None]], seed: int = 1, nodes: int
 def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas(seed: int, nodes: int) -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin()
-        await until(
+        await eventually(
             lambda: all(len(part.isr) == 3 for topic in disaster.image.topics.values() for part in topic.partitions)
         )
         lost = disaster.lose_all_but(*disaster.here)
@@ -189,8 +187,8 @@ def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas
             disaster.cluster.prepare(member)
             member.start()
             disaster.names.append(member.name)
-        await until(lambda: not any(all_wanted(disaster.image)) and len(quorum_of(disaster.survivor).voters) == 3)
-        await until(
+        await eventually(lambda: not any(all_wanted(disaster.image)) and len(quorum_of(disaster.survivor).voters) == 3)
+        await eventually(
             lambda: all(len(part.isr) == 3 for topic in disaster.image.topics.values() for part in topic.partitions)
         )
         for member in disaster.here:
@@ -209,7 +207,7 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
     async def story(disaster: Disaster) -> None:
         await disaster.begin()
         await create(disaster.links, partitions=3, replicas=1, min_isr=1, topic="alone")
-        await until(lambda: "alone" in disaster.image.topics)
+        await eventually(lambda: "alone" in disaster.image.topics)
         elsewhere = [part.index for part in disaster.image.topics["alone"].partitions if part.replicas != (1,)]
         await disaster.survivor.stop()
         disaster.names.remove("n1")
@@ -247,14 +245,14 @@ def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted(
         disaster.names.remove(disaster.survivor.name)
         await create(disaster.links, partitions=1, replicas=2, min_isr=1, topic=f"{TOPIC}-late", settings=table)
         folder, bucket = f"topics/{TOPIC}-late/", disaster.cluster.tier.bucket
-        await until(lambda: any(name.startswith(folder) for name in bucket.names()))
+        await eventually(lambda: any(name.startswith(folder) for name in bucket.names()))
         await asyncio.sleep(3)
         disaster.lose_all_but(disaster.survivor)
         await asyncio.sleep(3)
         await disaster.command(accept_loss=True)
         await disaster.restart(disaster.survivor)
         tables = disaster.survivor.node.services.tables
-        await until(lambda: tables.former)
+        await eventually(lambda: tables.former)
         assert list(tables.former) == [f"{TOPIC}-late"]
         assert tables.former[f"{TOPIC}-late"].endswith(f"/tables/topics/{TOPIC}-late")
         for name in [name for name in bucket.names() if name.startswith(folder)]:
@@ -303,7 +301,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         await create(disaster.links, partitions=1, replicas=1, min_isr=1, topic="late", settings=settings)
         producer = SimulatedProducer(runtime, disaster.names, 0, seen, topic="late", pause=0.5)
         disaster.producers = [asyncio.create_task(producer.run())]
-        await until(lambda: len(seen.acknowledged) > 25)
+        await eventually(lambda: len(seen.acknowledged) > 25)
         await disaster.stop_producers()
         disaster.lose_all_but(disaster.survivor)
         tier.go_away()
@@ -329,7 +327,9 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         kept = await release_former_objects(store, execute=True)
         assert [row.prefix for row in former.listed] == [row.prefix for row in kept]
         (unknown,) = (row.prefix for row in kept if row.content == "late-0")
-        await until(lambda: not former.listed and not any(name.startswith(unknown) for name in tier.bucket.names()))
+        await eventually(
+            lambda: not former.listed and not any(name.startswith(unknown) for name in tier.bucket.names())
+        )
         await disaster.check_records()
 
     tell(story, tiered=True)
@@ -365,7 +365,7 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
         disaster.survivor.kill()
         unknown = disaster.cluster.join()
         await disaster.restart(unknown)
-        await until(lambda: quorum_of(unknown).image.brokers[1].fenced)
+        await eventually(lambda: quorum_of(unknown).image.brokers[1].fenced)
         voters = quorum_of(disaster.survivor).voters.ids
         (kept,) = (disaster.members[node] for node in (2, 3, 4) if node not in voters)
         disaster.lose_all_but(disaster.survivor)
@@ -373,7 +373,7 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
         await disaster.restart(disaster.survivor)
         kept.restart()
         unknown.restart()
-        await until(lambda: kept.endings and unknown.endings)
+        await eventually(lambda: kept.endings and unknown.endings)
         assert "this node stayed longer in the cluster" in kept.endings[0]
         assert "node 1 has given up this node" in unknown.endings[0]
 
@@ -430,7 +430,7 @@ def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
         assert (await disaster.command(accept_loss=True)).obstacles
         await disaster.restart(disaster.survivor)
         counters = disaster.survivor.node.services.tiers.service.counters
-        await until(lambda: counters.deleted_segments >= PARTITIONS)
+        await eventually(lambda: counters.deleted_segments >= PARTITIONS)
         assert before <= set(bucket.names())
 
     tell(story, tiered=True)
@@ -439,7 +439,7 @@ def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
 def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(replicas=4)
-        await until(lambda: len(quorum_of(disaster.survivor).voters) == 5)
+        await eventually(lambda: len(quorum_of(disaster.survivor).voters) == 5)
         other = disaster.members[5]
         disaster.lose_all_but(disaster.survivor, other)
         await asyncio.gather(disaster.survivor.stop(), other.stop())
@@ -478,12 +478,12 @@ def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
         for member in () if went_on else lost:
             member.restart()
         async with asyncio.timeout(40):
-            await until(lambda: not disaster.cluster.up[1:])
+            await eventually(lambda: not disaster.cluster.up[1:])
         assert (quorum_of(disaster.survivor).epoch, list(disaster.image.brokers)) == (epoch, [1])
         disaster.survivor.kill()
         for member in lost:
             member.restart()
-        await until(lambda: not disaster.cluster.up)
+        await eventually(lambda: not disaster.cluster.up)
         for member in lost:
             assert len(member.endings) == 2
             assert all("node 1 has given up this node" in ending for ending in member.endings)

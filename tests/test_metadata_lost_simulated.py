@@ -9,6 +9,7 @@ import pytest
 
 from sprawl.storage.directories import STRAY
 from sprawl_protocol.records import headers
+from tools.harness.waiting import eventually
 from tools.simulate.cluster import DIRECTORY, SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 
@@ -45,25 +46,22 @@ def is_voter(member: SimulatedMember) -> bool:
 
 @pytest.mark.parametrize("harm", [gone, damaged, ends_early])
 def test_one_of_three_is_filled_by_the_others_and_then_votes_as_before(harm: Callable[[SimulatedMember], None]) -> None:
-    async def until(holds: Callable[[], bool]) -> None:
-        while not holds():
-            await asyncio.sleep(0.1)
 
     async def story() -> None:
         cluster.start()
         members = list(cluster.members.values())
-        await until(lambda: all(is_voter(each) for each in members))
-        await until(lambda: all(len(each.node.services.quorum.voters) == 3 for each in members if each.node))  # type: ignore[union-attr]
+        await eventually(lambda: all(is_voter(each) for each in members))
+        await eventually(lambda: all(len(each.node.services.quorum.voters) == 3 for each in members if each.node))  # type: ignore[union-attr]
         await asyncio.sleep(5)
         struck, others = members[0], members[1:]  # it founded the cluster: its log begins when it voted alone
         struck.kill()
         harm(struck)
         struck.restart()
-        await until(lambda: is_voter(struck))
+        await eventually(lambda: is_voter(struck))
         aside = [name for name in struck.machine.disk.names.entries(DIRECTORY) if name.endswith(STRAY)]
         assert aside, "it noticed, and did not vote with what it had"
         others[0].kill()
-        await until(lambda: any(each.node.services.quorum.leading for each in (struck, others[1]) if each.node))  # type: ignore[union-attr]
+        await eventually(lambda: any(each.node.services.quorum.leading for each in (struck, others[1]) if each.node))  # type: ignore[union-attr]
         cluster.stop()
 
     with Simulation(seed=11, strict=False) as world:

@@ -12,11 +12,12 @@ import sysconfig
 import tarfile
 import venv
 import zipfile
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.real_processes
+from tools.harness.sprawl_server import SprawlServer
 
 TOP = Path(__file__).parents[1]
 TIMEOUT = 110
@@ -97,32 +98,15 @@ def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) 
 def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path, tmp_path: Path) -> None:
     assert run(installed / "sprawl", "--version", cwd=tmp_path).endswith(", not compiled\n")
     run(installed / "sprawl", "format", "--data-dir", tmp_path / "data", cwd=tmp_path)
-    node = subprocess.Popen(
-        [installed / "sprawl", "start", "-d", tmp_path / "data", "--listeners", "PLAINTEXT://127.0.0.1:0"],
-        cwd=tmp_path,
-        env={name: value for name, value in os.environ.items() if name != "PYTHONPATH"},
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    try:
-        assert node.stderr is not None
-        lines = []
-        for line in node.stderr:
-            lines.append(line)
-            if "ready in" in line:
-                break
-        assert "ready in" in "".join(lines[-1:]), "".join(lines)
-        address = lines[-1].rpartition("://")[2].strip()
+    node = SprawlServer(tmp_path, program=installed / "sprawl")
+    node.environment["PYTHONPATH"] = ""
+    with chdir(tmp_path), node:
         admin = [installed / "sprawl-admin", "topic"]
-        run(*admin, "create", "orders", "--bootstrap-server", address, cwd=tmp_path)
-        assert run(*admin, "list", "--bootstrap-server", address, "-o", "name", cwd=tmp_path).split() == ["orders"]
-        node.terminate()
-        assert node.wait(60) == 0
-    finally:
-        node.kill()
-        node.wait()
-        if node.stderr is not None:
-            node.stderr.close()
+        run(*admin, "create", "orders", "--bootstrap-server", node.bootstrap, cwd=tmp_path)
+        assert run(*admin, "list", "--bootstrap-server", node.bootstrap, "-o", "name", cwd=tmp_path).split() == [
+            "orders"
+        ]
+        assert node.stop() == 0
 
 
 def test_the_pytest_plugin_comes_with_the_wheel(installed: Path, tmp_path: Path) -> None:

@@ -14,6 +14,7 @@ from sprawl.gossip.sync_times import FIRST_PROBATION
 from sprawl.metadata.image import ConfigKind, PartitionImage
 from sprawl.node.services import Services
 from sprawl_protocol.errors import ErrorCode
+from tools.harness.waiting import eventually
 from tools.simulate import clients
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -70,11 +71,6 @@ class BusyCluster:
     def is_whole(self) -> bool:
         return all(len(part.isr) == len(part.replicas) and part.leader == part.replicas[0] for part in self.partitions)
 
-    async def until(self, holds: Callable[[], object], seconds: float) -> None:
-        async with asyncio.timeout(seconds):
-            while not holds():
-                await asyncio.sleep(0.1)
-
     async def latency(self, seconds: float = 5.0) -> float:
         """Returns the median latency of the slowest partition, for the records of the next seconds."""
         starts = [len(seen.journal) for seen in self.seen]
@@ -113,7 +109,7 @@ def play(
         producers = [PatientProducer(busy.runtime, names, index, busy.seen[index], pause=0.2) for index in range(3)]
         running = [asyncio.create_task(producer.run()) for producer in producers if producing]
         await asyncio.sleep(5)
-        await busy.until(busy.is_whole, 20)
+        await eventually(busy.is_whole, 20)
         await trouble(busy)
         for task in running:
             task.cancel()
@@ -150,7 +146,7 @@ def test_producers_are_back_within_20_seconds_and_the_node_returns(ailment: str,
         slow_down(victim, 0)
         await asyncio.sleep(FIRST_PROBATION - 5)
         assert busy.aside == {victim.node_id}
-        await busy.until(busy.is_whole, 25)
+        await eventually(busy.is_whole, 25)
         [event] = await busy.events("stepped-aside")
         assert event["reason"].startswith(f"syncs on the disk of broker {victim.node_id} take ")
         assert sorted(event["sync_ms"].values())[1] < 10 < 400 <= event["sync_ms"][str(victim.node_id)]
@@ -182,12 +178,12 @@ def test_idle_node_steps_aside_and_stays_there_while_its_disk_is_slow() -> None:
     async def trouble(busy: BusyCluster) -> None:
         victim = busy.leader_beside_controller()
         slow_down(victim, 0.4)
-        await busy.until(lambda: all(victim.node_id not in partition.isr for partition in busy.partitions), 15)
+        await eventually(lambda: all(victim.node_id not in partition.isr for partition in busy.partitions), 15)
         partitions = busy.partitions
         await asyncio.sleep(2 * FIRST_PROBATION)
         assert busy.partitions == partitions
         slow_down(victim, 0)
-        await busy.until(busy.is_whole, FIRST_PROBATION + 20)
+        await eventually(busy.is_whole, FIRST_PROBATION + 20)
 
     play(trouble, producing=False)
 
@@ -230,7 +226,7 @@ def test_hung_leader_sends_its_producers_away_while_a_new_log_does_not_open() ->
         await create(busy.links, partitions=1, replicas=3, min_isr=2, topic="new")
         await asyncio.sleep(12)
         assert await busy.latency() <= 2 * usual
-        await busy.until(busy.is_whole, FIRST_PROBATION + 40)
+        await eventually(busy.is_whole, FIRST_PROBATION + 40)
 
     play(trouble)
 
@@ -261,7 +257,7 @@ def test_operator_cannot_elect_a_slow_node_but_can_move_replicas_and_turn_the_ru
 
         target = (*led.replicas[:2], *{1, 2, 3, 4}.difference(led.replicas))
         assert await machine.run(controller.reassign([Reassignment(TOPIC, led.index, target)])) == [None]
-        await busy.until(lambda: busy.partitions[led.index].replicas == target, 10)
+        await eventually(lambda: busy.partitions[led.index].replicas == target, 10)
         assert set(busy.partitions[led.index].isr) == set(target[1:])
 
         await create(busy.links, partitions=4, replicas=3, min_isr=2, topic="narrow")
@@ -273,7 +269,7 @@ def test_operator_cannot_elect_a_slow_node_but_can_move_replicas_and_turn_the_ru
         assert not [partition for partition in new if victim.node_id in partition.isr or partition.partition_epoch]
 
         await machine.run(controller.set_config(ConfigKind.BROKER, "", "sprawl.slow.disk.ms", "0"))
-        await busy.until(lambda: not busy.aside, 3)
-        await busy.until(busy.is_whole, 30)
+        await eventually(lambda: not busy.aside, 3)
+        await eventually(busy.is_whole, 30)
 
     play(trouble, nodes=4)

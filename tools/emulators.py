@@ -2,7 +2,7 @@
 
     python -m tools.emulators
 
-Needs the standard library only, because `make test` fetches them while it installs the packages.
+Needs the standard library only, because `make emulators` installs no packages.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from tools.ports import free_port
+from tools.harness.ports import leased_port
 
 CACHE: Final = Path(__file__).resolve().parents[1] / ".cache" / "emulators"
 ACCOUNT: Final = "sprawltests"
@@ -71,7 +71,7 @@ def _fetched(name: str, program: str, command: Sequence[str]) -> Path:
 @contextmanager
 def fake_gcs(log: Path) -> Iterator[str]:
     """Yields the endpoint. Objects are in memory."""
-    port = free_port()
+    port = leased_port()
     options = ["-backend", "memory", "-scheme", "http", "-host", "127.0.0.1", "-port", str(port), "-log-level", "error"]
     addresses = ["-public-host", f"127.0.0.1:{port}", "-external-url", f"http://127.0.0.1:{port}"]
     with _serving([str(fake_gcs_program()), *options, *addresses], {}, port, log):
@@ -81,7 +81,7 @@ def fake_gcs(log: Path) -> Iterator[str]:
 @contextmanager
 def azurite(log: Path) -> Iterator[str]:
     """Yields the endpoint of `ACCOUNT`. Blobs are in memory."""
-    port = free_port()
+    port = leased_port()
     options = ["--disableTelemetry", "--inMemoryPersistence", "--skipApiVersionCheck", "--silent"]
     command = [str(azurite_program()), *options, "--blobHost", "127.0.0.1", "--blobPort", str(port)]
     with _serving(command, {"AZURITE_ACCOUNTS": f"{ACCOUNT}:{KEY}"}, port, log):

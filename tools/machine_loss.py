@@ -23,11 +23,11 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Annotated, Any, Final
 
-import psutil
 import typer
 from confluent_kafka import Producer
 
-from tools.ports import free_ports
+from tools.harness.sprawl_server import SprawlServer
+from tools.harness.waiting import until
 
 _BIN: Final = Path(sys.executable).parent
 _PARTITIONS: Final = 9
@@ -38,41 +38,13 @@ _IMPATIENT: Final = {"socket.timeout.ms": 3000, "request.timeout.ms": 2500, "top
 """Lets a producer measure the cluster. By default, librdkafka waits 60 s for the answer of a silent leader."""
 
 
-class TrialMachine:
-    """One `sprawl start`."""
-
-    def __init__(self, directory: Path, name: str, nodes: int, options: list[str]) -> None:
-        self.address = f"127.0.0.1:{free_ports(nodes)}"
-        self._log = directory / f"{name}.log"
-        self._command = [str(_BIN / "sprawl"), "start", "--data-dir", str(directory / name), "--http", "", *options]
-        self._command += ["--listeners", f"PLAINTEXT://{self.address}", "--set", f"sprawl.host={name}"]
-        self._command += ["--nodes", str(nodes)] if nodes > 1 else []
-        self.start()
-
-    def start(self) -> None:
-        with self._log.open("a") as log:
-            self._process = psutil.Popen(self._command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def freeze(self) -> None:
-        for process in self._family():
-            process.suspend()
-
-    def kill(self) -> None:
-        for process in self._family():
-            process.kill()
-        self._process.wait()
-
-    def begin_stop(self) -> None:
-        self._process.terminate()
-
-    def wait(self) -> int:
-        return int(self._process.wait(_PATIENCE))
-
-    def _family(self) -> list[psutil.Process]:
-        return [self._process, *self._process.children(recursive=True)] if self._process.poll() is None else []
+def start_machine(directory: Path, name: str, nodes: int, options: list[str]) -> SprawlServer:
+    machine = SprawlServer(directory / name, settings={"sprawl.host": name}, nodes=nodes, options=options)
+    machine.start(wait=False)
+    return machine
 
 
-def admin(machines: list[TrialMachine], *words: str) -> str:
+def admin(machines: list[SprawlServer], *words: str) -> str:
     """Returns the output of `sprawl-admin`. Repeats the command until it succeeds."""
     command = [str(_BIN / "sprawl-admin"), *words, "-o", "json", "-b", _bootstrap(machines)]
     deadline = time.monotonic() + _PATIENCE
@@ -83,19 +55,18 @@ def admin(machines: list[TrialMachine], *words: str) -> str:
     return done.stdout
 
 
-def _bootstrap(machines: list[TrialMachine]) -> str:
-    return ",".join(machine.address for machine in machines)
+def _bootstrap(machines: list[SprawlServer]) -> str:
+    return ",".join(machine.bootstrap for machine in machines)
 
 
-def until_active(machines: list[TrialMachine], nodes: int) -> None:
-    deadline = time.monotonic() + _PATIENCE
-    while (active := len(json.loads(admin(machines, "cluster", "describe"))["brokers"])) < nodes:
-        if time.monotonic() > deadline:
-            raise SystemExit(f"only {active} of {nodes} nodes are active")
-        time.sleep(1)
+def until_active(machines: list[SprawlServer], nodes: int) -> None:
+    def are_active() -> bool:
+        return len(json.loads(admin(machines, "cluster", "describe"))["brokers"]) >= nodes
+
+    until(f"{nodes} active nodes", are_active, _PATIENCE, pause=1)
 
 
-def lose_power(struck: list[TrialMachine], others: list[TrialMachine], topic: str) -> float:
+def lose_power(struck: list[SprawlServer], others: list[SprawlServer], topic: str) -> float:
     """Returns the seconds until all partitions took a record and `topic` was created; infinity if one took none."""
     producer = Producer({"bootstrap.servers": _bootstrap(others), "log_level": 0, **_IMPATIENT})
     _write_to_all(producer)
@@ -121,7 +92,7 @@ def _write_to_all(producer: Producer) -> int:
 
 
 @contextmanager
-def producing(machines: list[TrialMachine], failures: list[object], waits: list[float]) -> Iterator[None]:
+def producing(machines: list[SprawlServer], failures: list[object], waits: list[float]) -> Iterator[None]:
     producer = Producer({"bootstrap.servers": _bootstrap(machines), "log_level": 0})
     over = threading.Event()
 
@@ -146,21 +117,21 @@ def producing(machines: list[TrialMachine], failures: list[object], waits: list[
     failures += ["not delivered"] * producer.flush(_PATIENCE)
 
 
-def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, list[TrialMachine]]:
+def _set_up(directory: Path, ending: ExitStack, *, racks: bool) -> dict[str, list[SprawlServer]]:
     """Returns the three machines or racks by name."""
     secret = directory / "cluster.secret"
     secret.write_bytes(base64.b64encode(secrets.token_bytes(32)))
     common = ["--secret-file", str(secret), "-s", "default.replication.factor=3", "-s", "min.insync.replicas=2"]
-    units: dict[str, list[TrialMachine]] = {}
+    units: dict[str, list[SprawlServer]] = {}
     seeds: list[str] = []
     for unit in "abc":
         units[unit] = []
         for name in [f"{unit}{number}" for number in (1, 2, 3)] if racks else [unit]:
             options = [*common, *seeds, *(["-s", f"broker.rack={unit}"] if racks else [])]
-            machine = TrialMachine(directory, name, 1 if racks else 3, options)
+            machine = start_machine(directory, name, 1 if racks else 3, options)
             ending.callback(machine.kill)
             units[unit].append(machine)
-            seeds = seeds or ["--seeds", machine.address]
+            seeds = seeds or ["--seeds", machine.bootstrap]
         until_active(units["a"], 3 * len(units))
         admin(units["a"], "topic", "create", "orders", "--partitions", str(_PARTITIONS), "--if-not-exists")
     return units
@@ -188,7 +159,7 @@ def main(
             print(f"{kind} {name} loses power", flush=True)
             outages.append(lose_power(struck, [machine for machine in everyone if machine not in struck], f"no-{name}"))
             for machine in struck:
-                machine.start()
+                machine.start(wait=False)
         failures: list[object] = []
         waits: list[float] = []
         with producing(everyone, failures, waits):
@@ -196,9 +167,9 @@ def main(
                 until_may_stop(name)
                 for machine in stopping:
                     machine.begin_stop()
-                failures += [f"exit code {code}" for machine in stopping if (code := machine.wait())]
+                failures += [f"exit code {code}" for machine in stopping if (code := machine.ended(_PATIENCE)) != 0]
                 for machine in stopping:
-                    machine.start()
+                    machine.start(wait=False)
             until_may_stop("c")
     print(
         f"records and new topics at most {max(outages):.1f} s after the loss of a {kind}; "

@@ -2,7 +2,7 @@
 
 In: a directory. Out: its endpoint. Without Go, and without a binary from before, `program` says why there is none.
 
-Needs the standard library only, because `make test` builds MinIO while it installs the packages.
+Needs the standard library only, because `make minio` installs no packages.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools.ports import free_port
+from tools.harness.ports import leased_port
 
 CACHE = Path(__file__).resolve().parents[1] / ".cache" / "minio"
 PACKAGE = "github.com/minio/minio@latest"
@@ -132,7 +132,7 @@ class Minio:
 
 @contextmanager
 def minio(directory: Path) -> Iterator[Minio]:
-    running = Minio(directory, program(), free_port())
+    running = Minio(directory, program(), leased_port())
     running.start()
     try:
         yield running
@@ -145,7 +145,7 @@ def main() -> None:
     try:
         print(f"MinIO is {program()}")
     except NoMinioError as problem:
-        print(f"No MinIO here, so moto stands in for it, and what needs the real one is skipped: {problem}")
+        print(f"No MinIO here, so its tests are skipped: {problem}")
 
 
 if __name__ == "__main__":

@@ -17,13 +17,14 @@ import tarfile
 import tempfile
 import venv
 from collections.abc import Iterable
+from contextlib import chdir
 from importlib.metadata import PackageMetadata, distributions
 from pathlib import Path
 from typing import Any, Final
 
 from sprawl import __version__
 from tools.compiled import SWITCH, TRAINED, compiled_build, obstacle
-from tools.ports import free_port
+from tools.harness.sprawl_server import SprawlServer
 
 _TOP: Final = Path(__file__).parents[1]
 _EXTRAS: Final = "azure,gcs,otel,sql"
@@ -85,27 +86,18 @@ def _install(wheel: Path, home: Path) -> None:
 
 def _try_main_job(home: Path) -> None:
     """Starts the installed broker, writes records, reads them and queries them. Raises if a result is wrong."""
-    start = [home / "bin/sprawl", "start", "--data-dir", home / "data", "--listeners", "PLAINTEXT://127.0.0.1:0"]
-    http = ("--http", f"127.0.0.1:{free_port()}")
-    with subprocess.Popen([*start, *http], cwd=home, stderr=subprocess.PIPE, text=True) as node:
-        try:
-            ready = next((line for line in node.stderr if "ready in" in line), None)
-            if ready is None:
-                raise RuntimeError("the installed broker does not start")
+    with chdir(home), SprawlServer(home, program=home / "bin/sprawl") as node:
 
-            def admin(*arguments: str) -> str:
-                address = ready.rpartition("://")[2].strip()
-                return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", address, cwd=home)
+        def admin(*arguments: str) -> str:
+            return _run(home / "bin/sprawl-admin", *arguments, "--bootstrap-server", node.bootstrap, cwd=home)
 
-            admin("topic", "create", "orders")
-            for amount in ("12.5", "30"):
-                admin("topic", "produce", "orders", "--value", f'{{"amount": {amount}}}')
-            records = admin("topic", "consume", "orders")
-            total = admin("sql", "SELECT sum(amount) FROM orders", *http)
-            if "12.5" not in records or "42.5" not in total:
-                raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}")
-        finally:
-            node.terminate()
+        admin("topic", "create", "orders")
+        for amount in ("12.5", "30"):
+            admin("topic", "produce", "orders", "--value", f'{{"amount": {amount}}}')
+        records = admin("topic", "consume", "orders")
+        total = admin("sql", "SELECT sum(amount) FROM orders", "--http", f"127.0.0.1:{node.http_port}")
+    if "12.5" not in records or "42.5" not in total:
+        raise RuntimeError(f"the installed broker gives wrong answers:\n{records}\n{total}")
 
 
 def with_vendored(components: dict[str, Any]) -> dict[str, Any]:

@@ -25,8 +25,8 @@ from sprawl.admin.tui.view import ClusterAccess, View, ViewContent
 from sprawl.operations.seeking import seek
 from sprawl.runtime import collector
 from sprawl_protocol.messages import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
-from tools.bench.server import cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.server import cpu_seconds, family
+from tools.harness.sprawl_server import SprawlServer
 
 TOPICS: Final = 100
 PARTITIONS: Final = 100

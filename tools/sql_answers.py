@@ -36,7 +36,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
 
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
 from tools.schema_evolution import FORMATS, EvolvingSchema, is_same
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))

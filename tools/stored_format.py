@@ -13,16 +13,10 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import signal
-import subprocess
-import sys
 import tarfile
 import tempfile
 import time
 import urllib.request
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -32,7 +26,9 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from tools import stored_state
 from tools.earlier_version import earlier_version
-from tools.ports import free_port, free_ports
+from tools.harness.ports import leased_ports
+from tools.harness.sprawl_server import SPRAWL, SprawlServer
+from tools.harness.waiting import until
 
 BUCKET = "stored"
 #: Records and offsets must still be there when the archive is opened years later.
@@ -175,43 +171,22 @@ def _row(message: Any) -> Row:
     return (*at, text(message.key()), text(message.value()), headers)
 
 
-@contextmanager
-def running(
-    program: Path, data: Path, port: int, http: int, nodes: int, settings: dict[str, str], env: dict[str, str]
-) -> Iterator[subprocess.Popen[bytes]]:
-    """A node or a cluster, ready. Its output goes beside `data`. The ports after those of the nodes are for logins."""
-    listeners = f"PLAINTEXT://127.0.0.1:{port}"
-    if "sasl.enabled.mechanisms" in settings:
-        listeners += f",SASL_PLAINTEXT://127.0.0.1:{port + nodes}"
-    command = [str(program), "start", "--data-dir", str(data), "--listeners", listeners]
-    command += ["--http", f"127.0.0.1:{http}", *(["--nodes", str(nodes)] if nodes > 1 else [])]
-    for name, value in settings.items():
-        command += ["--set", f"{name}={value}"]
-    with data.with_suffix(".log").open("ab") as log:
-        process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env={**os.environ, **env})
-    try:
-        _until(lambda: _ready(program, http, nodes), data.with_suffix(".log"))
-        yield process
-    finally:
-        if process.poll() is None:
-            process.send_signal(signal.SIGTERM)
-        process.wait(60)
+class StoredNodes(SprawlServer):
+    """The node or the nodes of an archive. The ports after those of the nodes are for logins."""
 
+    def __init__(
+        self, data: Path, nodes: int, settings: dict[str, str], environment: dict[str, str], program: Path = SPRAWL
+    ) -> None:
+        super().__init__(data.parent, port=leased_ports(2 * nodes), settings=settings, nodes=nodes, program=program)
+        self.environment = environment
+        self.login_address = f"127.0.0.1:{self.port + nodes}"
+        if "sasl.enabled.mechanisms" in settings:
+            self.settings["listeners"] = f"PLAINTEXT://{self.bootstrap},SASL_PLAINTEXT://{self.login_address}"
+        self._data = data
 
-def _ready(program: Path, http: int, nodes: int) -> bool:
-    return all(
-        subprocess.run([str(program), "status", "--http", f"127.0.0.1:{http + node}"], capture_output=True).returncode
-        == 0
-        for node in range(nodes)
-    )
-
-
-def _until(true: Callable[[], bool], log: Path) -> None:
-    deadline = time.monotonic() + 120
-    while not true():
-        if time.monotonic() > deadline:
-            raise SystemExit(f"not in time; see {log}:\n{log.read_text()[-2000:]}")
-        time.sleep(0.2)
+    @property
+    def data_directory(self) -> Path:
+        return self._data
 
 
 def s3_environment(endpoint: str, user: str, secret: str) -> dict[str, str]:
@@ -285,15 +260,14 @@ def one_node(program: Path, to: Path) -> None:
         with minio(directory / "minio") as store:
             client = client_of(store.endpoint, USER, SECRET)
             client.create_bucket(Bucket=BUCKET)
-            port, http = free_ports(2), free_port()
             settings, env = {**KEPT, **TIERED}, s3_environment(store.endpoint, USER, SECRET)
-            with running(program, directory / "data", port, http, 1, settings, env):
-                write(f"127.0.0.1:{port}", 1, tiered=True)
-                register(http)
+            with StoredNodes(directory / "data", 1, settings, env, program) as server:
+                write(server.bootstrap, 1, tiered=True)
+                register(server.http_port)
                 log = directory / "data" / "tiered-0"
-                _until(lambda: len(list(log.glob("*.log"))) < 3, directory / "data.log")
+                until("segments leave the disk", lambda: len(list(log.glob("*.log"))) < 3, 120)
                 time.sleep(3)  # the backup in the bucket follows within a second
-                found = {**_found(f"127.0.0.1:{port}"), "subjects": ask_registry(http, "/subjects")}
+                found = {**_found(server.bootstrap), "subjects": ask_registry(server.http_port, "/subjects")}
             copy_bucket(client, BUCKET, directory / "bucket")
         (directory / "expected.json").write_text(json.dumps({"settings": settings, **found}))
         _archive(directory, ["data", "bucket", "expected.json"], to)
@@ -303,12 +277,10 @@ def three_nodes(program: Path, to: Path) -> None:
     """Killed, all three at once."""
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        port, http = free_ports(6), free_ports(3)
-        with running(program, directory / "cluster", port, http, 3, KEPT, {}) as process:
-            write(f"127.0.0.1:{port}", 3, tiered=False)
-            found = _found(f"127.0.0.1:{port}")
-            subprocess.run(["pkill", "-KILL", "-P", str(process.pid)], check=True)
-            process.kill()
+        with StoredNodes(directory / "cluster", 3, KEPT, {}, program) as server:
+            write(server.bootstrap, 3, tiered=False)
+            found = _found(server.bootstrap)
+            server.kill()
         (directory / "expected.json").write_text(json.dumps({"settings": KEPT, **found}))
         _archive(directory, ["cluster", "expected.json"], to)
 
@@ -319,7 +291,7 @@ def main() -> None:
     parser.add_argument("--commit", help="the commit whose code writes them")
     given = parser.parse_args()
     with tempfile.TemporaryDirectory() as code:
-        program = Path(sys.executable).with_name("sprawl")
+        program = SPRAWL
         if given.commit:
             program = earlier_version(given.commit, Path(code))
         three_nodes(program, given.to / "cluster.tar.xz")

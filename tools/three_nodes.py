@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import base64
-import json
 import secrets
-import urllib.request
 from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -13,8 +11,9 @@ from typing import Any, Final
 
 from confluent_kafka.admin import AdminClient
 
-from tools.machine_loss import TrialMachine, until_active
-from tools.ports import free_port
+from tools.harness.server import call
+from tools.harness.sprawl_server import SprawlServer
+from tools.machine_loss import start_machine, until_active
 
 
 class ThreeNodes:
@@ -29,22 +28,20 @@ class ThreeNodes:
         common += [
             f"--set={setting}" for setting in ("default.replication.factor=3", "min.insync.replicas=2", *settings)
         ]
-        self.machines: list[TrialMachine] = []
-        self._http = [f"127.0.0.1:{free_port()}" for _ in self.NAMES]
-        for name, address in zip(self.NAMES, self._http, strict=True):
-            seeds = ["--seeds", self.machines[0].address] if self.machines else []
-            self.machines.append(TrialMachine(directory, name, 1, [*common, *seeds, "--http", address]))
+        self.machines: list[SprawlServer] = []
+        for name in self.NAMES:
+            seeds = ["--seeds", self.machines[0].bootstrap] if self.machines else []
+            self.machines.append(start_machine(directory, name, 1, [*common, *seeds]))
             ending.callback(self.machines[-1].kill)
         until_active(self.machines, len(self.NAMES))
-        self.bootstrap = ",".join(machine.address for machine in self.machines)
+        self.bootstrap = ",".join(machine.bootstrap for machine in self.machines)
         self.client = AdminClient({"bootstrap.servers": self.bootstrap, "log_level": 0})
         self._brokers = self.client.list_topics(timeout=30).brokers
 
     def place_of(self, node_id: int) -> int:
         """Returns the place of a node in `machines`."""
         broker = self._brokers[node_id]
-        return [machine.address for machine in self.machines].index(f"{broker.host}:{broker.port}")
+        return [machine.bootstrap for machine in self.machines].index(f"{broker.host}:{broker.port}")
 
     def get(self, place: int, path: str) -> Any:
-        with urllib.request.urlopen(f"http://{self._http[place]}{path}", timeout=30) as answer:
-            return json.load(answer)
+        return call(self.machines[place].http_port, "GET", path)

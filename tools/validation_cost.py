@@ -22,7 +22,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
 
 _ROUNDS: Final = 8
 _PARTITIONS: Final = 12

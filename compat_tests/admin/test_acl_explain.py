@@ -30,6 +30,8 @@ from sprawl_protocol.messages import (
 )
 from tools.bench.kafka_dist import KafkaServer
 
+pytestmark = pytest.mark.needs("java")
+
 ME: Final = "User:ANONYMOUS"
 HERE: Final = "127.0.0.1"
 ENTRIES: Final = {

@@ -16,6 +16,8 @@ from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, USAGE
 from sprawl_protocol.messages import ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse
 from tools.bench.kafka_dist import KafkaServer
 
+pytestmark = pytest.mark.needs("java")
+
 PATIENCE: Final = "60"
 
 

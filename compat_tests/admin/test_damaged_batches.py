@@ -14,6 +14,8 @@ from compat_tests.raw.wire import Connection
 from tests.protocol.damaged_batches import TrialBatch, trial_batches
 from tools.bench.kafka_dist import KafkaServer
 
+pytestmark = pytest.mark.needs("java")
+
 SEED = 1
 
 

@@ -14,6 +14,8 @@ from compat_tests.brokers import is_kafka
 from sprawl.admin import cli
 from tools.bench.kafka_dist import KafkaServer
 
+pytestmark = pytest.mark.needs("java")
+
 PATIENCE = 90.0
 COMPACTED = {
     "cleanup.policy": "compact",

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -16,15 +14,9 @@ from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
 from tools.bench.kafka_dist import KafkaServer
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
-
-
-def until(holds: Callable[[], Any]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.2)
+pytestmark = [pytest.mark.needs("java"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
 
 
 def topics_of(bootstrap: str) -> dict[str, int]:
@@ -67,10 +59,15 @@ def test_a_new_broker_follows_apache_kafka(kafka: KafkaServer, start_broker: Sta
 
     bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
     parts = [("mirrored", 0), ("mirrored", 1), ("transacted", 0), ("trimmed", 0)]
-    until(lambda: topics_of(bootstrap).keys() >= {topic for topic, _ in parts})
+    until("the mirror", lambda: topics_of(bootstrap).keys() >= {topic for topic, _ in parts}, PATIENCE, pause=0.2)
     for part in parts:
         expected = read(kafka.bootstrap, *part)
-        until(lambda part=part, expected=expected: read(bootstrap, *part) == expected)
+        until(
+            "equal records",
+            lambda part=part, expected=expected: read(bootstrap, *part) == expected,
+            PATIENCE,
+            pause=0.2,
+        )
 
     refused: list[KafkaError | None] = []
     writer = Producer({"bootstrap.servers": bootstrap})
@@ -104,9 +101,9 @@ def test_producers_move_and_consumers_later(kafka: KafkaServer, start_broker: St
         return CliRunner().invoke(cli.app, words).exit_code
 
     found = consume(kafka.bootstrap, "moving", 300, "late")
-    until(lambda: "moving" in topics_of(bootstrap))
+    until("the mirror", lambda: "moving" in topics_of(bootstrap), PATIENCE, pause=0.2)
     assert promote("--yes"), "its newest records are less than a minute old"
-    until(lambda: promote("--quiet", "0", "--yes") == 0)
+    until("the promotion", lambda: promote("--quiet", "0", "--yes") == 0, PATIENCE, pause=0.2)
 
     produce(bootstrap, range(1000, 2000))
     found += consume(kafka.bootstrap, "moving", 300, "late")
@@ -132,8 +129,13 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
     def link(*words: str) -> int:
         return CliRunner().invoke(cli.app, ["link", *words, "-b", bootstrap]).exit_code
 
-    until(lambda: "both" in topics_of(bootstrap))
-    until(lambda: link("promote", "source", "--topics", "both", "--quiet", "0", "--yes") == 0)
+    until("the mirror", lambda: "both" in topics_of(bootstrap), PATIENCE, pause=0.2)
+    until(
+        "the promotion",
+        lambda: link("promote", "source", "--topics", "both", "--quiet", "0", "--yes") == 0,
+        PATIENCE,
+        pause=0.2,
+    )
     produce(bootstrap, range(1000, 2000))
     assert link("alter", "source", "--set", "writes=forward", "--set", "topics.include=both") == 0
     produce(bootstrap, range(2000, 4000), **{"enable.idempotence": True, "compression.type": "lz4"})
@@ -141,7 +143,12 @@ def test_consumers_at_the_former_source_go_on(kafka: KafkaServer, start_broker: 
     found = consume(kafka.bootstrap, "both", 4000, "stayers")
     assert sorted(found) == list(range(4000))
     for part in range(3):
-        until(lambda part=part: read(kafka.bootstrap, "both", part) == read(bootstrap, "both", part))
+        until(
+            "equal records",
+            lambda part=part: read(kafka.bootstrap, "both", part) == read(bootstrap, "both", part),
+            PATIENCE,
+            pause=0.2,
+        )
 
     described = CliRunner().invoke(cli.app, ["link", "describe", "source", "-b", bootstrap, "-o", "table"]).output
     assert "promoted: both" in described

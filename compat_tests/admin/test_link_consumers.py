@@ -10,13 +10,13 @@ from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
 from compat_tests.admin.test_import import PATIENCE
-from compat_tests.admin.test_link import until
 from compat_tests.admin.test_link_redpanda import admin
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from tools.bench.kafka_dist import KafkaServer
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
+pytestmark = [pytest.mark.needs("java"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
 
 
 def produce(bootstrap: str, topic: str, numbers: range) -> None:
@@ -50,7 +50,12 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
         done: list[int] = []
         with ShareConsumer({"bootstrap.servers": bootstrap, "group.id": "jobs-workers"}) as worker:
             worker.subscribe(["jobs"])
-            until(lambda: done.extend(int(job.value()) for job in worker.poll(0.5)) or last in done)
+            until(
+                "the last job",
+                lambda: done.extend(int(job.value()) for job in worker.poll(0.5)) or last in done,
+                PATIENCE,
+                pause=0.2,
+            )
             worker.commit_sync()
         return sorted(done)
 
@@ -67,7 +72,12 @@ def test_a_share_group_gets_its_waiting_jobs_on_either_side(kafka: KafkaServer, 
     verify(here)
     assert "earliest" in admin(here, "config describe group jobs-workers").output
     assert work(here, 599) == list(range(100, 600))
-    until(lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output)
+    until(
+        "the last job",
+        lambda: '"lag": 0' in admin(kafka.bootstrap, "share describe jobs-workers").output,
+        PATIENCE,
+        pause=0.2,
+    )
     produce(here, "jobs", range(600, 650))
     assert work(kafka.bootstrap, 649) == list(range(600, 650))
 
@@ -106,9 +116,14 @@ def test_an_exactly_once_application_skips_no_input_when_it_goes_back(
     produce(kafka.bootstrap, "once", range(100))
     assert copy_up_to(kafka.bootstrap, 99) == list(range(100))
     verify(here)
-    until(lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0)
+    until(
+        "the promotion",
+        lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0,
+        PATIENCE,
+        pause=0.2,
+    )
     produce(here, "once", range(100, 200))
     assert copy_up_to(here, 199) == list(range(100, 200))
     for _ in range(2):  # an offset would go back at the second exchange
-        until(lambda: {"group-in-transactions", "way-back-behind"} <= kinds())
+        until("the findings", lambda: {"group-in-transactions", "way-back-behind"} <= kinds(), PATIENCE, pause=0.2)
     assert copy_up_to(kafka.bootstrap, 199) == list(range(100, 200)), "Kafka does not have their output"

@@ -9,10 +9,11 @@ import pytest
 from typer.testing import CliRunner
 
 from compat_tests.admin.redpanda_relay import WITH_TOPIC_IDS, WITHOUT_TOPIC_IDS, redpanda_relay
-from compat_tests.admin.test_link import until
+from compat_tests.admin.test_link import PATIENCE
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
 
@@ -39,7 +40,7 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
 
         relay.versions = WITH_TOPIC_IDS
         admin(here, f"link create old --from {source} --set writes=forward --yes")
-        until(lambda: admin(here, "link verify old", None).exit_code == 0)
+        until("equal records", lambda: admin(here, "link verify old", None).exit_code == 0, PATIENCE, pause=0.2)
         verified = json.loads(admin(here, "link verify old").stdout)
         assert (verified["topics"], verified["groups"], verified["equal_records"]) == (1, 1, 3)
         quick = admin(here, "link verify old --quick -o table").output
@@ -51,9 +52,19 @@ def test_a_move_from_redpanda_is_verified_before_each_step(start_broker: StartBr
         assert "MATTERS  link old: is paused" in admin(here, "link verify old -o table", 7).output
         assert "Nothing was promoted. link old: is paused" in admin(here, "link promote old --all --yes", 1).output
         admin(here, "link resume old")
-        until(lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0)
+        until(
+            "the promotion",
+            lambda: admin(here, "link promote old --all --quiet 0 --yes", None).exit_code == 0,
+            PATIENCE,
+            pause=0.2,
+        )
         admin(here, "topic produce orders --value promoted")
-        until(lambda: json.loads(admin(here, "link verify old", None).stdout)["equal_records"] == 5)
+        until(
+            "equal records",
+            lambda: json.loads(admin(here, "link verify old", None).stdout)["equal_records"] == 5,
+            PATIENCE,
+            pause=0.2,
+        )
 
         admin(source, "topic alter orders --partitions 2")
         assert "has 2 partitions at the source" in admin(here, "link delete old --yes", 1).output

@@ -8,13 +8,14 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 from typer.testing import CliRunner
 
 from compat_tests.admin.test_import import read
-from compat_tests.admin.test_link import topics_of, until
+from compat_tests.admin.test_link import PATIENCE, topics_of
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
 from tools.bench.kafka_dist import KafkaServer
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
+pytestmark = [pytest.mark.needs("java"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
 
 
 def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartBroker) -> None:
@@ -22,7 +23,7 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
     (made,) = admin.create_topics([NewTopic("forwarded", 2, 1)]).values()
     made.result(60)
     bootstrap = start_broker({"sprawl.follow": kafka.bootstrap}).bootstrap
-    until(lambda: "forwarded" in topics_of(bootstrap))
+    until("the mirror", lambda: "forwarded" in topics_of(bootstrap), PATIENCE, pause=0.2)
     words = ["link", "alter", "source", "--set", "writes=forward", "--set", "topics.include=forwarded", "-b", bootstrap]
     altered = CliRunner().invoke(cli.app, words)
     assert altered.exit_code == 0, altered.output
@@ -45,7 +46,12 @@ def test_producers_write_through_a_link(kafka: KafkaServer, start_broker: StartB
         stored = {(part, each[3]): each[0] for part in (0, 1) for each in read(kafka.bootstrap, "forwarded", part)[1]}
         assert offsets.items() <= stored.items()
     for part in (0, 1):
-        until(lambda part=part: read(bootstrap, "forwarded", part) == read(kafka.bootstrap, "forwarded", part))
+        until(
+            "equal records",
+            lambda part=part: read(bootstrap, "forwarded", part) == read(kafka.bootstrap, "forwarded", part),
+            PATIENCE,
+            pause=0.2,
+        )
 
     producer = Producer({"bootstrap.servers": bootstrap, "transactional.id": "cashier"})
     producer.init_transactions(60)
@@ -71,14 +77,24 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
         entry = ConfigEntry("max.message.bytes", str(size), incremental_operation=AlterConfigOpType.SET)
         topic = ConfigResource("topic", "returned", incremental_configs=[entry])
         admin.incremental_alter_configs([topic])[topic].result(60)
-        until(lambda: admin.describe_configs([topic])[topic].result(60)["max.message.bytes"].value == str(size))
+        until(
+            "the new limit",
+            lambda: admin.describe_configs([topic])[topic].result(60)["max.message.bytes"].value == str(size),
+            PATIENCE,
+            pause=0.2,
+        )
 
     def records_at(address: str) -> list[tuple[int, bytes]]:
         return [(record[0], record[3]) for record in read(address, "returned", 0)[1]]
 
-    until(lambda: "returned" in topics_of(bootstrap))
+    until("the mirror", lambda: "returned" in topics_of(bootstrap), PATIENCE, pause=0.2)
     assert link("alter", "source", "--set", "writes=forward", "--set", "topics.include=returned")
-    until(lambda: link("promote", "source", "--topics", "returned", "--quiet", "0", "--yes"))
+    until(
+        "the promotion",
+        lambda: link("promote", "source", "--topics", "returned", "--quiet", "0", "--yes"),
+        PATIENCE,
+        pause=0.2,
+    )
     limit_batches(1000)
     assert link("pause", "source")
     for number in range(6):  # each producer has another id, so that Kafka sees no gap in a sequence
@@ -90,7 +106,7 @@ def test_kafka_stores_no_batch_of_the_way_back_behind_a_refused_one(
     def describe() -> str:
         return CliRunner().invoke(cli.app, ["link", "describe", "source", "-o", "json", "-b", bootstrap]).output
 
-    until(lambda: "MESSAGE_TOO_LARGE" in describe())
+    until("the findings", lambda: "MESSAGE_TOO_LARGE" in describe(), PATIENCE, pause=0.2)
     assert records_at(kafka.bootstrap) == records_at(bootstrap)[:2]
     limit_batches(100_000)
-    until(lambda: records_at(kafka.bootstrap) == records_at(bootstrap))
+    until("equal records", lambda: records_at(kafka.bootstrap) == records_at(bootstrap), PATIENCE, pause=0.2)

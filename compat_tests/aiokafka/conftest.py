@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRecord, TopicPartition
 
-from compat_tests.waiting import Deadline
+from tools.harness.waiting import Deadline
 
 Run = Callable[[Coroutine[Any, Any, None]], None]
 

@@ -11,7 +11,7 @@ from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 
 from compat_tests.aiokafka.conftest import Run, consuming, producing, take
 from compat_tests.conftest import MakeTopic
-from compat_tests.waiting import until_async
+from tools.harness.waiting import eventually
 
 
 @pytest.mark.feature("admin: topics")
@@ -33,11 +33,11 @@ def test_topics_are_created_grown_and_deleted(bootstrap: str, new_name: Callable
             async def grown() -> bool:
                 return len((await admin.describe_topics([name]))[0]["partitions"]) == 3
 
-            await until_async("the topic in the list", listed)
+            await eventually(listed, 60, pause=0.02)
             await admin.create_partitions({name: NewPartitions(3)})
-            await until_async("three partitions", grown)
+            await eventually(grown, 60, pause=0.02)
             await admin.delete_topics([name])
-            await until_async("the topic's end", gone)
+            await eventually(gone, 60, pause=0.02)
         finally:
             await admin.close()
 
@@ -58,7 +58,7 @@ def test_settings_of_a_topic_are_described_and_altered(bootstrap: str, topic: st
                 settings = {entry[0]: entry[1] for entry in answer.resources[0][4]}
                 return bool(settings["retention.ms"] == "123456")
 
-            await until_async("the new value", value)
+            await eventually(value, 60, pause=0.02)
         finally:
             await admin.close()
 

@@ -9,7 +9,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 
 from compat_tests.aiokafka.conftest import Run, consuming, producing, take
 from compat_tests.conftest import MakeTopic
-from compat_tests.waiting import until_async
+from tools.harness.waiting import eventually
 
 
 async def settle(members: list[AIOKafkaConsumer], partitions: int) -> list[set[int]]:
@@ -18,7 +18,7 @@ async def settle(members: list[AIOKafkaConsumer], partitions: int) -> list[set[i
         whole = sorted(partition for share in shares for partition in share) == list(range(partitions))
         return shares if whole and max(map(len, shares)) - min(map(len, shares)) <= 1 else None
 
-    return await until_async(f"{len(members)} members sharing {partitions} partitions", fair)
+    return await eventually(fair, 60, pause=0.02)
 
 
 @pytest.mark.feature("groups: join and leave")

@@ -24,6 +24,7 @@ _SECONDS = 420
 """Far more than a run takes: about 75 s on two idle cores."""
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.timeout(_SECONDS + 60),
     pytest.mark.skipif(brokers.is_kafka(), reason="clusters are started of Sprawl only"),
 ]

@@ -30,7 +30,7 @@ from kafka.admin import NewTopic as KafkaPythonNewTopic
 from compat_tests.java_tools.tools import call
 from compat_tests.programs.building import Program, build
 from compat_tests.programs.calling import caller
-from compat_tests.waiting import Deadline, until
+from tools.harness.waiting import Deadline, until
 
 Journey = Callable[[str, str], None]
 """Called with an address and a name for topic and group."""

@@ -13,7 +13,7 @@ from typing import Self
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 
-from compat_tests.waiting import Deadline, until
+from tools.harness.waiting import Deadline, until
 
 
 class Load:

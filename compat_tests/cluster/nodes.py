@@ -7,12 +7,9 @@ UDP, and stay the cluster's while a node is down.
 
 from __future__ import annotations
 
-import os
 import re
 import shutil
-import signal
 import subprocess
-import sys
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -20,12 +17,10 @@ from typing import Self
 from typer.testing import CliRunner
 
 from sprawl.server.commands import app
-from sprawl.testing.settings import ReservedPort
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SPRAWL, SprawlServer
 
 HOST = "127.0.0.1"
 START_SECONDS = 90.0
-SPRAWL = Path(sys.executable).with_name("sprawl")
 #: Small and quick; the rest as it ships.
 SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "8"}
 
@@ -37,9 +32,7 @@ class Node(SprawlServer):
 
     def __init__(self, directory: Path, number: int, settings: dict[str, str]) -> None:
         self.number = number
-        self._kafka, self._http = ReservedPort(HOST), ReservedPort(HOST)
-        super().__init__(directory, port=self._kafka.number, settings={"node.id": str(number), **settings})
-        self.http_port = self._http.number
+        super().__init__(directory, settings={"node.id": str(number), **settings})
         self.seeds = ""
 
     def command(self) -> list[str]:
@@ -56,39 +49,9 @@ class Node(SprawlServer):
         command = [str(self.program), *map(str, arguments)]
         return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
-    def freeze(self) -> None:
-        os.kill(self.pid, signal.SIGSTOP)
-
-    def thaw(self) -> None:
-        os.kill(self.pid, signal.SIGCONT)
-
     def wipe(self) -> None:
         """The disk is lost, with all that was on it."""
         shutil.rmtree(self.data_directory)
-
-    def said(self) -> str:
-        return self.log_path.read_text(errors="replace")
-
-    def stop(self) -> None:
-        if self.process is not None and self.process.poll() is None:
-            self.thaw()
-        super().stop()
-
-    def ended(self) -> int | None:
-        """The exit code of a node that was told to stop; None if it does not run or will not end."""
-        if self.process is None:
-            return None
-        try:
-            code = self.process.wait(60)
-        except subprocess.TimeoutExpired:
-            return None
-        self.process = None
-        return code
-
-    def release(self) -> None:
-        self.stop()
-        self._kafka.release()
-        self._http.release()
 
 
 class Cluster:
@@ -141,12 +104,10 @@ class Cluster:
 
     def stop(self) -> None:
         for each in self.nodes:
-            if each.process is not None and each.process.poll() is None:
-                each.thaw()
-                each.process.terminate()
+            each.begin_stop()
         endings = {each.number: each.ended() for each in self.nodes}
         for each in self.nodes:
-            each.release()
+            each.kill()
         unclean = {number: code for number, code in endings.items() if code not in (None, 0)}
         assert not unclean, f"nodes that were told to stop ended with {unclean}"
 

@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from compat_tests.admin.test_commands import ask
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 PARTITIONS = 3
 """Too few for moves that only even out numbers."""

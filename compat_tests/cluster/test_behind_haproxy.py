@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 CHOICE = ("confluent/test_produce_consume.py", "confluent/test_transactions.py", "raw/test_fetch_rules.py")
 
 
-@pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs haproxy")
+@pytest.mark.needs("haproxy")
 def test_clients_behind_haproxy_pass_the_tests_of_one_broker(tmp_path: Path) -> None:
     files = [str(Path(__file__).parents[1] / name) for name in CHOICE]
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", f"--basetemp={tmp_path}", *files]

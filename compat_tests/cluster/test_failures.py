@@ -13,8 +13,8 @@ from confluent_kafka.admin import AdminClient
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync, read
 from compat_tests.cluster.nodes import Cluster, Node
-from compat_tests.waiting import Deadline, until, until_read
 from sprawl_protocol.records import crc32c, headers, records_of
+from tools.harness.waiting import Deadline, until
 
 QUICK = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 PARTITIONS = 6
@@ -66,9 +66,7 @@ def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
                 load.flows()
                 node.thaw()
             until("all in sync", lambda: in_sync(trio.bootstrap, topic, 3), 60, pause=0.2)
-        until_read(
-            "the witness to have read on", lambda: witness.seen.keys() >= {(each, 0) for each in range(PARTITIONS)}
-        )
+        until("the witness to have read on", lambda: witness.seen.keys() >= {(each, 0) for each in range(PARTITIONS)})
     assert load.check(witness) > 100
 
 
@@ -111,12 +109,12 @@ def test_a_group_goes_on_when_its_coordinator_dies(trio: Cluster, new_name: Call
         before = {name: len(times) for name, times in owned.items()}
         with Load(trio.bootstrap, topic, 4, pause=0.2) as first:
             first.flows()
-        until_read("everything", lambda: read_all(first), 60)
+        until("everything", lambda: read_all(first), 60)
         coordinator = coordinator_of(trio, group)
         trio.node(coordinator).kill()
         with Load(trio.bootstrap, topic, 4, pause=0.2) as second:
             second.flows()
-        until_read("everything", lambda: read_all(second), 60)
+        until("everything", lambda: read_all(second), 60)
         assert {name: len(times) for name, times in owned.items()} == before, "the members had to join again"
         assert coordinator_of(trio, group) != coordinator
     finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack, suppress
@@ -14,23 +13,24 @@ import pytest
 from confluent_kafka import Producer
 
 from compat_tests.cluster.nodes import SPRAWL
-from compat_tests.waiting import until
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import ApiVersionsRequest
 from tools.certificates import Authority, trusting
 from tools.fuzz.targets.proxy_headers import proxy_header
-from tools.ports import free_ports
+from tools.harness.ports import leased_ports
+from tools.harness.sprawl_server import SprawlServer
+from tools.harness.waiting import until
 
 ROOT = Path(__file__).parents[2]
 HOST, BALANCER, BANNED = "127.0.0.1", "127.0.0.9", "127.0.0.7"
-pytestmark = pytest.mark.skipif(shutil.which("haproxy") is None, reason="needs haproxy")
+pytestmark = pytest.mark.needs("haproxy")
 
 
 class Recipe(ExitStack):
     def __init__(self, directory: Path, *, encrypts: bool) -> None:
         super().__init__()
         self.directory = directory
-        self.port = free_ports(10)
+        self.port = leased_ports(10)
         self.authority = Authority() if encrypts else None
         (directory / "secret").touch(0o600)
         (directory / "secret").write_text("s" * 44)
@@ -38,7 +38,7 @@ class Recipe(ExitStack):
     def port_of(self, node: int, documented: int) -> int:
         return self.port + node + 3 * (9092, 9192, 9644).index(documented)
 
-    def start_node(self, node: int, *changes: str) -> subprocess.Popen[bytes]:
+    def start_node(self, node: int, *changes: str) -> SprawlServer:
         text = (ROOT / "docs/how-to/load-balancer.md").read_text().partition("```properties")[2].partition("```")[0]
         text = text.replace("kafka.example.com:9192", f"{HOST}:{self.port}").replace("10.0.0.9", BALANCER)
         for port in (9092, 9192, 9644):
@@ -47,12 +47,14 @@ class Recipe(ExitStack):
             text = text.replace("OUTSIDE:PLAINTEXT", "OUTSIDE:SSL")
             text += f"ssl.keystore.location={self.authority.sign('node', HOST).pem(self.directory / f'{node}.pem')}"
         settings = [*text.split(), f"node.id={node}", f"max.connections.per.ip.overrides={BANNED}:0", *changes]
-        flags = [f"--set={name}={value}" for name, value in dict(line.split("=") for line in settings).items()]
+        server = SprawlServer(self.directory / str(node), settings=dict(line.split("=") for line in settings))
+        server.http_port = self.port_of(node, 9644)
+        server.options = [f"--secret-file={self.directory}/secret"]
         if node > 1:
-            flags.append(f"--seeds={HOST}:{self.port_of(1, 9092)}")
-        process = self._spawn(str(node), str(SPRAWL), "start", f"--data-dir={node}", "--secret-file=secret", *flags)
-        self.until_logged(node, "ready in")
-        return process
+            server.options.append(f"--seeds={HOST}:{self.port_of(1, 9092)}")
+        self.callback(server.kill)
+        server.start()
+        return server
 
     def start_haproxy(self, header: str) -> None:
         text = (ROOT / "deploy/haproxy/haproxy.cfg").read_text().replace("bind :9192", f"bind {HOST}:{self.port}")
@@ -60,7 +62,8 @@ class Recipe(ExitStack):
             address = f"{HOST}:{self.port_of(node, 9192)} port {self.port_of(node, 9644)} source {BALANCER}"
             text = text.replace(f"10.0.0.{node}:9192 port 9644", address)
         (self.directory / "haproxy.cfg").write_text(text.replace("send-proxy-v2", header))
-        self._spawn("haproxy", "haproxy", "-db", "-f", "haproxy.cfg")
+        haproxy = self.enter_context(subprocess.Popen(["haproxy", "-db", "-f", "haproxy.cfg"], cwd=self.directory))
+        self.callback(haproxy.kill)
         until("an answer through HAProxy", lambda: self.answers(self.port, HOST), 60)
 
     def answers(self, port: int, source: str, header: bytes = b"") -> bool:
@@ -78,15 +81,6 @@ class Recipe(ExitStack):
 
     def blind_rules(self) -> list[str]:
         return [row["message"] for row in self.admin("cluster", "doctor") if row["kind"] == "host-rules-blind"]
-
-    def until_logged(self, node: int, words: str) -> None:
-        until(f"{words!r} in {self.directory}", lambda: words in (self.directory / f"{node}.log").read_text(), 90)
-
-    def _spawn(self, name: str, *command: str) -> subprocess.Popen[bytes]:
-        with (self.directory / f"{name}.log").open("wb") as log:
-            process = self.enter_context(subprocess.Popen(command, cwd=self.directory, stdout=log, stderr=log))
-        self.callback(process.kill)
-        return process
 
 
 def test_clients_stay_at_the_balancer_and_outlive_a_node(tmp_path: Path) -> None:
@@ -113,16 +107,16 @@ def test_clients_stay_at_the_balancer_and_outlive_a_node(tmp_path: Path) -> None
 @pytest.mark.parametrize(("encrypts", "header"), [(False, "send-proxy"), (True, "send-proxy-v2")])
 def test_only_the_balancer_names_clients(tmp_path: Path, encrypts: bool, header: str) -> None:
     with Recipe(tmp_path, encrypts=encrypts) as recipe:
-        recipe.start_node(1)
+        node = recipe.start_node(1)
         recipe.start_haproxy(header)
         assert not recipe.answers(recipe.port, BANNED)
-        recipe.until_logged(1, f"client {BANNED}:")
+        node.until_said(f"client {BANNED}:")
         own_port = recipe.port_of(1, 9192)
         assert recipe.answers(own_port, HOST)
         assert not recipe.answers(own_port, HOST, proxy_header(1 + encrypts, "192.0.2.1", 1))
-        recipe.until_logged(1, "this is a PROXY protocol header")
+        node.until_said("this is a PROXY protocol header")
         assert not recipe.answers(own_port, BALANCER)
-        recipe.until_logged(1, "the PROXY header is missing")
+        node.until_said("the PROXY header is missing")
 
 
 def test_the_doctor_names_rules_that_need_the_header(tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from confluent_kafka import Consumer, TopicPartition
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 def run(program: str, *arguments: object) -> tuple[int, str]:

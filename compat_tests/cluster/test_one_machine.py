@@ -5,25 +5,39 @@ Without `--restart`, a node stays dead: `tests/server/test_supervisor.py` has th
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
+
+import psutil
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
-from compat_tests.cluster.machine import Machine
-from compat_tests.waiting import until
+from compat_tests.cluster.nodes import SETTINGS
+from tools.harness.sprawl_server import SprawlServer
+from tools.harness.waiting import until
+
+
+def pid_of(machine: SprawlServer, number: int) -> int | None:
+    for process in psutil.Process(machine.pid).children():
+        with suppress(psutil.NoSuchProcess):
+            if f"node-{number}" in process.cmdline():
+                return process.pid
+    return None
 
 
 def test_a_node_that_died_comes_back_and_the_others_go_on(tmp_path: Path, new_name: Callable[[], str]) -> None:
     topic = new_name()
-    with Machine(tmp_path, "--restart") as machine:
+    with SprawlServer(tmp_path, settings=SETTINGS, nodes=3, options=["--restart"]) as machine:
         create_topic(machine.bootstrap, topic, 3)
         with Load(machine.bootstrap, topic, 3) as load:
             load.flows()
-            others, killed = [machine.pid_of(1), machine.pid_of(2)], machine.pid_of(3)
-            machine.kill(3)
-            until("another process", lambda: machine.pid_of(3) not in (None, killed), 60)
+            others, killed = [pid_of(machine, 1), pid_of(machine, 2)], pid_of(machine, 3)
+            os.kill(killed, signal.SIGKILL)
+            until("another process", lambda: pid_of(machine, 3) not in (None, killed), 60)
             until("all in sync", lambda: in_sync(machine.bootstrap, topic, 3), 90, pause=0.2)
-        assert [machine.pid_of(1), machine.pid_of(2)] == others
+        assert [pid_of(machine, 1), pid_of(machine, 2)] == others
         assert load.check() > 0
-        assert machine.stop() == 0
+        assert machine.stop(signal.SIGINT) == 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from compat_tests.cluster.nodes import Cluster, Node, sprawl
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 def said_by(node: Node, words: str) -> None:
@@ -21,7 +21,6 @@ def discard(cluster: Cluster, node: Node) -> None:
     node.kill()
     node.wipe()
     cluster.nodes.remove(node)
-    node.release()
 
 
 def test_a_node_with_another_secret_is_refused_and_both_sides_say_why(cluster: Cluster, tmp_path: Path) -> None:

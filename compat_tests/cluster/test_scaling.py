@@ -15,7 +15,7 @@ import pytest
 
 from compat_tests.admin.test_commands import ask
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 HOOK = Path(__file__).with_name("scale_hook.py")
 SECONDS = 200.0

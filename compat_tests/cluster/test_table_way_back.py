@@ -10,7 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tools.earlier_version import NoHistoryError, earlier_version
+from tools.earlier_version import earlier_version
+
+pytestmark = pytest.mark.needs("history")
 
 TOP = Path(__file__).resolve().parents[2]
 WRITER = """
@@ -45,10 +47,7 @@ def rows_by(source: Path, lake: Path, *prices: str) -> list[dict[str, object]]:
 
 
 def test_decimals_that_0_2_0_has_added_as_text_become_numbers_again(tmp_path: Path) -> None:
-    try:
-        released = earlier_version("c6626e3", tmp_path / "released", "tests", "tools").parent
-    except NoHistoryError as reason:
-        pytest.skip(str(reason))
+    released = earlier_version("c6626e3", tmp_path / "released", "tests", "tools").parent
     lake = tmp_path / "lake"
     rows_by(TOP, lake, "9.50")
     rows = rows_by(released, lake, "9.50", "25")

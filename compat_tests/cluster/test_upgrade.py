@@ -9,17 +9,19 @@ import pytest
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
-from compat_tests.waiting import until
 from sprawl import __version__
 from sprawl.admin.session import Target, run
 from sprawl.operations.listings import list_broker_versions
-from tools.earlier_version import NoHistoryError, earlier_version
+from tools.earlier_version import earlier_version
+from tools.harness.waiting import until
+
+pytestmark = pytest.mark.needs("history")
 
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c")
-VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0"}
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c", "dbaf6f0")
+VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0", "dbaf6f0": "0.5.0"}
 
 
 def versions(cluster: Cluster) -> list[str]:
@@ -44,10 +46,7 @@ def replace_nodes(cluster: Cluster, load: Load, program: Path, released_version:
 
 @pytest.mark.parametrize("commit", RELEASED)
 def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Path) -> None:
-    try:
-        released = earlier_version(commit, tmp_path / "released")
-    except NoHistoryError as reason:
-        pytest.skip(str(reason))
+    released = earlier_version(commit, tmp_path / "released")
     version = VERSIONS.get(commit, "0.1.0")
     settings = {"default.replication.factor": "3", "min.insync.replicas": "2"}
     with Cluster(tmp_path / "cluster", settings, program=released) as cluster:
@@ -57,7 +56,7 @@ def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Pa
             Load(cluster.bootstrap, "orders", PARTITIONS, pause=PAUSE) as load,
         ):
             replace_nodes(cluster, load, SPRAWL, version)
-            if commit in RELEASED[-3:]:
+            if commit in VERSIONS:
                 crashed = cluster.nodes[0]
                 crashed.kill()  # what its recovery writes must suit the earlier version, too
                 crashed.start()

@@ -11,10 +11,12 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.proxy import Proxy
-from compat_tests.waiting import until
 from sprawl.admin.session import Target, run
 from sprawl.operations.layout import layout
-from tools.earlier_version import NoHistoryError, earlier_version
+from tools.earlier_version import earlier_version
+from tools.harness.waiting import until
+
+pytestmark = pytest.mark.needs("history")
 
 PARTITIONS = 6
 
@@ -28,10 +30,7 @@ def is_in_sync(address: str) -> bool:
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("commit", ["7940ad0", "5dfda9c"])
 def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
-    try:
-        released = earlier_version(commit, tmp_path / "released")
-    except NoHistoryError as reason:
-        pytest.skip(str(reason))
+    released = earlier_version(commit, tmp_path / "released")
     with Proxy() as proxy:
         settings = {
             "default.replication.factor": "3",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load
 from compat_tests.cluster.nodes import Cluster
-from compat_tests.waiting import until
-from tools.bench.server import call
+from tools.harness.server import call
+from tools.harness.waiting import until
 
 
 def test_a_node_without_http_is_watched(tmp_path):

@@ -21,7 +21,7 @@ from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.neighbours import Neighbours
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.test_failures import QUICK, leaders
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 PARTITIONS = 500
 DEATHS = 5

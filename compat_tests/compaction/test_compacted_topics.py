@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import random
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -19,7 +18,7 @@ from kafka import TopicPartition as PyPartition
 
 from compat_tests import brokers
 from compat_tests.java_tools.tools import call
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 RECORDS, KEYS, DEADLINE = 3_000, 40, 90.0
 TABLE = {
@@ -131,8 +130,6 @@ def read_aiokafka(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
 
 
 def read_kcat(bootstrap: str, topic: str) -> list[tuple[str, str | None]]:
-    if shutil.which("kcat") is None:
-        pytest.skip("kcat is not installed")
     told = subprocess.run(
         ["kcat", "-C", "-b", bootstrap, "-t", topic, "-p", "0", "-o", "beginning", "-e", "-q", "-Z", "-f", "%k\t%s\n"],
         capture_output=True,
@@ -160,7 +157,16 @@ def _line(line: str) -> tuple[str, str | None]:
     return key, None if value == "NULL" else value
 
 
-@pytest.mark.parametrize("read", [read_confluent, read_kafka_python, read_aiokafka, read_kcat, read_java])
+@pytest.mark.parametrize(
+    "read",
+    [
+        read_confluent,
+        read_kafka_python,
+        read_aiokafka,
+        pytest.param(read_kcat, marks=pytest.mark.needs("kcat")),
+        pytest.param(read_java, marks=pytest.mark.needs("java")),
+    ],
+)
 @pytest.mark.timeout(400, func_only=True)
 def test_every_client_reads_the_table_to_its_end(broker: brokers.Server, table: Table, read: Reader) -> None:
     found = read(broker.bootstrap, "table")

@@ -11,7 +11,7 @@ from confluent_kafka.admin import AdminClient
 
 from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker, create_topic
-from compat_tests.waiting import until_read
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka refuses to tier a compacted topic")
 
@@ -45,7 +45,7 @@ def test_a_client_reads_the_same_table_from_fewer_records(start_broker: StartBro
         assert found == table
         return records < end / 4
 
-    until_read("most records have gone", compacted, 60)
+    until("most records have gone", compacted, 60)
 
 
 def _producer(bootstrap: str, number: int) -> Producer:

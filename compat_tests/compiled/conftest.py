@@ -4,12 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tools.compiled import compiled_build, obstacle
+from tools.compiled import compiled_build
 
 
 @pytest.fixture(scope="session")
 def build() -> Path:
     """The compiled build of this checkout. `make compat` has made it already."""
-    if reason := obstacle():
-        pytest.skip(f"nothing is compiled, because {reason}")
     return compiled_build()

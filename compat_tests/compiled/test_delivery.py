@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from compat_tests.waiting import until
-from tools.bench.server import call
 from tools.compiled import MODULES
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.server import call
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.needs("compiler"), pytest.mark.timeout(900)]
 
 TOP = Path(__file__).parents[2]
 ENVIRONMENT = {name: value for name, value in os.environ.items() if name not in ("PYTHONPATH", "MAKEFLAGS")}
@@ -54,7 +54,7 @@ main()
 def test_make_start_compiles_where_it_can(
     build: Path, tmp_path: Path, variables: dict[str, str], compiled: bool, reason: str
 ) -> None:
-    http_port, log = free_port(), tmp_path / "output"
+    http_port, log = leased_port(), tmp_path / "output"
     settings = [f"DATA={tmp_path}/data", "LISTENERS=PLAINTEXT://127.0.0.1:0", f"HTTP=127.0.0.1:{http_port}"]
     installed = ["--assume-old", f"{sys.prefix}/.broker-installed", f"VENV={sys.prefix}"]
     command = ["make", "start", *installed, *settings]

@@ -20,12 +20,12 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.records import build_batch
 from tools.arbitrary_messages import message, versions_of
-from tools.bench.server import call
-from tools.bench.sprawl_server import SprawlServer
 from tools.fuzz.mutation import changed
 from tools.fuzz.targets.batches import sample_records, with_checksums
+from tools.harness.server import call
+from tools.harness.sprawl_server import SprawlServer
 
-pytestmark = pytest.mark.timeout(900)
+pytestmark = [pytest.mark.needs("compiler"), pytest.mark.timeout(900)]
 
 TOP = Path(__file__).parents[2]
 SOURCE = TOP / "protocol"

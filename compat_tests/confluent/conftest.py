@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, KafkaException, Message, Producer, TopicPartition
 
-from compat_tests.waiting import Deadline
+from tools.harness.waiting import Deadline
 
 Read = Callable[..., list[Message]]
 MakeConsumer = Callable[..., Consumer]

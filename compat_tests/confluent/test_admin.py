@@ -28,7 +28,7 @@ from confluent_kafka.admin import (
 from compat_tests.confluent.conftest import MakeConsumer, Produce, read_to_end
 from compat_tests.conftest import MakeTopic
 from compat_tests.moments import LATELY
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 def config_of(admin: AdminClient, topic: str) -> dict[str, ConfigEntry]:

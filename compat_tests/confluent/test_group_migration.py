@@ -13,7 +13,7 @@ from kafka.structs import OffsetAndMetadata
 
 from compat_tests.confluent.conftest import MakeConsumer, Produce
 from compat_tests.conftest import MakeTopic
-from compat_tests.waiting import until, until_read
+from tools.harness.waiting import until
 
 PARTITIONS = 6
 SECONDS = 200.0
@@ -122,7 +122,7 @@ def test_rolling_upgrade_and_downgrade_commit_each_record_once(
             poll(readers)
             return len(read) == sent
 
-        until_read(f"{sent} records", all_read, SECONDS)
+        until(f"{sent} records", all_read, SECONDS)
 
     def is_stable(kind: ConsumerGroupType) -> bool:
         poll(readers)  # members report with a heartbeat that they have their partitions

@@ -8,7 +8,7 @@ from confluent_kafka.admin import AdminClient, NewPartitions
 
 from compat_tests.confluent.conftest import MakeConsumer, Produce, take
 from compat_tests.conftest import MakeTopic
-from compat_tests.waiting import until, until_read
+from tools.harness.waiting import until
 
 
 def settle(members: list[Consumer], partitions: int, seconds: float = 30.0) -> list[set[int]]:
@@ -87,7 +87,7 @@ def test_every_record_reaches_exactly_one_member(
             seen.extend(int(message.value()) for message in member.consume(100, timeout=0.05))
         return len(seen) >= 600
 
-    until_read("all 600 records", all_read)
+    until("all 600 records", all_read)
     assert sorted(seen) == list(range(600))
 
 

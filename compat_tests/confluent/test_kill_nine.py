@@ -21,7 +21,7 @@ from confluent_kafka.admin import AdminClient
 
 from compat_tests.confluent.conftest import read_to_end
 from compat_tests.conftest import StartBroker, create_topic
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 PARTITIONS = 4
 ROUNDS = int(os.environ.get("SPRAWL_KILL_ROUNDS", "4"))

@@ -18,7 +18,7 @@ from confluent_kafka.admin import (
 
 from compat_tests.confluent.conftest import Produce
 from compat_tests.conftest import MakeTopic
-from compat_tests.waiting import until_read
+from tools.harness.waiting import until
 
 RECORDS = 20
 
@@ -68,6 +68,6 @@ def test_members_share_a_partition_and_each_record_is_accepted_once(
             assert set(member.commit_sync(60).values()) <= {None}
         return len(accepted) == RECORDS
 
-    until_read("all records are accepted", all_accepted, 180)
+    until("all records are accepted", all_accepted, 180)
     assert set(accepted.values()) == {1}
     assert released == set(range(0, RECORDS, 5))

@@ -16,10 +16,8 @@ if TYPE_CHECKING:
 def shared_browser() -> Iterator[Browser]:
     from selenium.common.exceptions import WebDriverException  # half a second, for these tests only
 
-    from tools.console.browser import browser, missing
+    from tools.console.browser import browser
 
-    if missing():
-        pytest.skip(missing())
     with ExitStack() as stack:
         try:
             found = stack.enter_context(browser())

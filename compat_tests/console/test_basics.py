@@ -10,6 +10,8 @@ import pytest
 
 from tools.console.pretended_cluster import PretendedCluster, served
 
+pytestmark = pytest.mark.needs("browser")
+
 if TYPE_CHECKING:
     from tools.console.browser import Browser
 

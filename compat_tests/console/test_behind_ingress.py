@@ -21,9 +21,11 @@ import pytest
 
 from compat_tests import brokers
 from compat_tests.programs.building import npm_installed
-from tools.bench.sprawl_server import SprawlServer
 from tools.certificates import Authority
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
+
+pytestmark = pytest.mark.needs("browser")
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser
@@ -41,7 +43,7 @@ FETCH = """
 def provider(redirect_url: str) -> Iterator[str]:
     """Yields the issuer's URL."""
     directory = npm_installed(Path(__file__).with_name("provider"))
-    port = free_port()
+    port = leased_port()
     command = [shutil.which("node") or "node", str(directory / "provider.mjs"), str(port), redirect_url]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
         try:

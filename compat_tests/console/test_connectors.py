@@ -9,11 +9,15 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.request import Request, urlopen
 
+import pytest
+
 from compat_tests import brokers
 from tools.bench.kafka_dist import KafkaDist
-from tools.bench.server import Server
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.server import Server
+from tools.harness.sprawl_server import SprawlServer
+
+pytestmark = pytest.mark.needs("browser")
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser
@@ -63,7 +67,7 @@ def ask(url: str, body: Any) -> None:
 
 
 def test_connector_is_added_mended_and_deleted(page: Browser, tmp_path: Path) -> None:
-    dist, port = brokers.apache_kafka(), free_port()
+    dist, port = brokers.apache_kafka(), leased_port()
     settings = {**brokers.SETTINGS, "sprawl.connect.url": f"http://127.0.0.1:{port}"}
     with (
         SprawlServer(tmp_path / "sprawl", settings=settings) as node,

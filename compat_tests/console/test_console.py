@@ -30,9 +30,11 @@ from sprawl.operations.layout import Placed
 from sprawl.operations.loads import load_row
 from sprawl.testing import Cluster
 from tests.alerts.staged import holding, verdict_of
-from tools.bench.sprawl_server import SprawlServer
 from tools.console.pretended_cluster import PretendedCluster, served
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
+
+pytestmark = pytest.mark.needs("browser")
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser
@@ -79,7 +81,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The HTTP address of a broker with ACLs, the administrator `admin` and the user `guest`."""
     if brokers.is_kafka():
         pytest.skip("Apache Kafka has no console")
-    directory, port = tmp_path_factory.mktemp("console"), free_port()
+    directory, port = tmp_path_factory.mktemp("console"), leased_port()
     users = directory / "users"
     users.write_text(f"admin:{PASSWORD}\nguest:{GUEST}\n")
     settings = {

@@ -12,8 +12,10 @@ import pytest
 
 from compat_tests import brokers
 from tests.api.identity_provider import Issuer
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
+
+pytestmark = pytest.mark.needs("browser")
 
 if TYPE_CHECKING:
     from tools.console.browser import Browser
@@ -48,7 +50,7 @@ def issuer() -> Iterator[Issuer]:
 def test_a_person_comes_back_to_the_view_from_before_the_login(page: Browser, issuer: Issuer, tmp_path: Path) -> None:
     if brokers.is_kafka():
         pytest.skip("Apache Kafka has no console")
-    users, port = tmp_path / "users", free_port()
+    users, port = tmp_path / "users", leased_port()
     users.write_text("admin:secret\n")
     settings = {
         **brokers.SETTINGS,

@@ -6,16 +6,15 @@ import pytest
 
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.test_upgrade import RELEASED
-from compat_tests.waiting import until
 from sprawl.storage.write_ahead import GUARD_FILE
-from tools.earlier_version import NoHistoryError, earlier_version
+from tools.earlier_version import earlier_version
+from tools.harness.waiting import until
+
+pytestmark = pytest.mark.needs("history")
 
 
 def test_earlier_releases_refuse_the_directory_until_a_clean_stop(tmp_path):
-    try:
-        programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED[: RELEASED.index("c6626e3")]]
-    except NoHistoryError as reason:
-        pytest.skip(str(reason))
+    programs = [earlier_version(commit, tmp_path / commit) for commit in RELEASED[: RELEASED.index("c6626e3")]]
     with Cluster(tmp_path / "cluster", nodes=1) as cluster:
         (node,) = cluster.nodes
         guard = node.data_directory / GUARD_FILE

@@ -10,8 +10,8 @@ from confluent_kafka import Producer
 
 from compat_tests.brokers import Server, is_kafka
 from compat_tests.java_tools.tools import Tool
-from compat_tests.waiting import until
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
+from tools.harness.waiting import until
 
 
 @pytest.mark.feature("admin: configs")

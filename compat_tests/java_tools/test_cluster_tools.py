@@ -11,9 +11,9 @@ import pytest
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.java_tools.tools import Tool, call
-from compat_tests.waiting import until
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
+from tools.harness.waiting import until
 
 
 @pytest.mark.feature("admin: cluster")
@@ -45,7 +45,7 @@ def test_a_cluster_begins_with_the_features_of_an_older_release_and_is_upgraded(
 @pytest.mark.feature("admin: cluster")
 def test_tools_talk_to_the_controller_listener(tmp_path: Path) -> None:
     server = SprawlServer(tmp_path)
-    at = f"127.0.0.1:{free_port()}"
+    at = f"127.0.0.1:{leased_port()}"
     server.settings = {
         "listeners": f"PLAINTEXT://{server.bootstrap},CONTROLLER://{at}",
         "controller.listener.names": "CONTROLLER",

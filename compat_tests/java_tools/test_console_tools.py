@@ -14,8 +14,8 @@ from compat_tests import brokers
 from compat_tests.brokers import Server
 from compat_tests.conftest import MakeTopic, StartBroker, create_topic
 from compat_tests.java_tools.tools import Tool, call
-from compat_tests.waiting import until_read
 from sprawl_protocol.records import headers
+from tools.harness.waiting import until
 
 
 @pytest.mark.feature("produce and consume")
@@ -149,7 +149,7 @@ def test_dump_log_reads_our_segments(
         """A running node writes small batches to their segment within a second."""
         return sum(header.record_count for _, header in headers(segments[0].read_bytes()))
 
-    until_read("the segment has all records", lambda: written_records() == 6, 30)
+    until("the segment has all records", lambda: written_records() == 6, 30)
     told = call("dump-log", "--deep-iteration", "--print-data-log", "--files", str(segments[0]))
     payloads = re.findall(r"payload: (\w+ \d)", told)
     assert payloads == ["none 1", "none 2", "gzip 1", "gzip 2", "zstd 1", "zstd 2"]

@@ -15,10 +15,10 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from compat_tests import brokers
 from compat_tests.conftest import StartBroker
 from compat_tests.java_tools.tools import call
-from compat_tests.waiting import until
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain_streams
 from tools.exactly_once.applications import compiled, java_command
 from tools.exactly_once.streams import SOURCE, TOPICS
+from tools.harness.waiting import until
 
 APPLICATION: Final = "SmokeTest"
 """Application id, and the name of the group."""

@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 from compat_tests.brokers import Server
 from compat_tests.conftest import MakeTopic
 from compat_tests.java_tools.tools import Tool, call
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 @pytest.mark.feature("transactions")

@@ -13,8 +13,8 @@ import pytest
 
 from compat_tests import brokers
 from tools.bench.kafka_dist import obtain
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "work-queue.md"
 
@@ -26,7 +26,7 @@ def test_a_worker_of_the_page_keeps_the_order_and_rejects_the_broken_record(
 ) -> None:
     if brokers.is_kafka():
         pytest.skip("Apache Kafka has no order by key")
-    port = free_port()
+    port = leased_port()
     with SprawlServer(tmp_path, port=port, settings=brokers.SETTINGS) as broker:
 
         def ask(method: str, path: str, body: Any = None) -> Any:

@@ -10,7 +10,7 @@ import pytest
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient
 
-from compat_tests.waiting import Deadline
+from tools.harness.waiting import Deadline
 
 #: Long enough for a whole rebalance: kafka-python 3.0.12 stops its heartbeats for good if `poll` times out between the
 #: answers of JoinGroup and SyncGroup. A poll returns as soon as there are records.

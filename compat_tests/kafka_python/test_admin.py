@@ -12,7 +12,7 @@ from kafka.errors import NoError
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.kafka_python.conftest import POLL_MS, MakeConsumer, take
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 def config_of(kadmin: KafkaAdminClient, topic: str, key: str) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from kafka.errors import CommitFailedError
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.kafka_python.conftest import POLL_MS, MakeConsumer, MakeProducer, take
-from compat_tests.waiting import until, until_read
+from tools.harness.waiting import until
 
 #: The tests that wait for a member to be missed take as long.
 SESSION_MS = 2500
@@ -68,7 +68,7 @@ def test_every_record_reaches_exactly_one_member(
             seen.extend(int(record.value) for batch in member.poll(timeout_ms=POLL_MS).values() for record in batch)
         return len(seen) >= 200
 
-    until_read("all 200 records", read)
+    until("all 200 records", read)
     assert sorted(seen) == list(range(200))
 
 

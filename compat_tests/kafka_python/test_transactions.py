@@ -8,7 +8,7 @@ from kafka.structs import OffsetAndMetadata
 
 from compat_tests.conftest import MakeTopic
 from compat_tests.kafka_python.conftest import MakeConsumer, MakeProducer, take
-from compat_tests.waiting import Deadline
+from tools.harness.waiting import Deadline
 
 
 @pytest.mark.feature("transactions")

@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
 from compat_tests.conftest import create_topic
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 
 class Terminal:

@@ -9,8 +9,8 @@ import pytest
 from joserfc.jwk import ECKey, KeySet
 
 from compat_tests import brokers
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 
 ISSUER_KEY = ECKey.generate_key("P-256", {"kid": "one"})
 PLAIN_MODULE = "org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -22,7 +22,7 @@ def logins(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """The address of the listener."""
     if brokers.is_kafka():
         pytest.skip("Kafka sets up its users in another way")
-    directory, port = tmp_path_factory.mktemp("logins"), free_port()
+    directory, port = tmp_path_factory.mktemp("logins"), leased_port()
     users = directory / "users"
     users.write_text(f"admin:{PASSWORDS['admin']}\n")
     keys = directory / "keys.json"

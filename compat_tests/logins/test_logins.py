@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import subprocess
 import sys
 import time
@@ -21,7 +20,7 @@ from kafka.errors import KafkaTimeoutError
 
 from compat_tests.java_tools.tools import call
 from compat_tests.logins.conftest import ISSUER_KEY, PASSWORDS
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 WAYS = [("PLAIN", "alice"), ("SCRAM-SHA-256", "admin"), ("SCRAM-SHA-512", "admin")]
 by_each_mechanism = pytest.mark.parametrize(("mechanism", "user"), WAYS, ids=[way for way, _ in WAYS])
@@ -114,7 +113,7 @@ def test_confluent_logs_in_by_a_bearer_token(logins: str) -> None:
     assert client.list_topics(timeout=20).brokers
 
 
-@pytest.mark.skipif(shutil.which("kcat") is None, reason="kcat is not installed")
+@pytest.mark.needs("kcat")
 @by_each_mechanism
 def test_kcat_logs_in(logins: str, mechanism: str, user: str) -> None:
     """Distributions have kcat with librdkafka before 2.6.1."""
@@ -141,6 +140,7 @@ def java_client(file: Path, address: str, name: str, password: str, more: str = 
     return ["--bootstrap-server", address, "--command-config", str(file)]
 
 
+@pytest.mark.needs("java")
 @pytest.mark.feature("logins", client="java_tools")
 def test_kafka_tools_log_in_with_scram_and_create_scram_users(logins: str, tmp_path: Path) -> None:
     admin = java_client(tmp_path / "admin", logins, "admin", PASSWORDS["admin"])
@@ -158,6 +158,7 @@ def test_kafka_tools_log_in_with_scram_and_create_scram_users(logins: str, tmp_p
     assert {"name": "carol", "mechanisms": ["SCRAM-SHA-256"], "iterations": [8192]} in json.loads(listed.stdout)
 
 
+@pytest.mark.needs("java")
 @pytest.mark.feature("logins", client="java_tools")
 def test_kafkas_tools_log_in_by_a_delegation_token(logins: str, tmp_path: Path) -> None:
     admin = java_client(tmp_path / "admin", logins, "admin", PASSWORDS["admin"])

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
+
 from sprawl.objects.opening import open_store
 from sprawl.objects.store import Policy
 from sprawl.runtime import Runtime
 from tests.objects.contract import PART, judge
 from tests.runtime.conftest import RealPlace
 from tools.minio import make_bucket
+
+pytestmark = pytest.mark.needs("minio")
 
 
 def test_s3(real: RealPlace, endpoint: str, bucket: str) -> None:

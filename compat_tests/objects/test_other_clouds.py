@@ -16,7 +16,6 @@ from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.conftest import create_topic
-from compat_tests.waiting import until, until_read
 from sprawl.admin import cli
 from sprawl.objects.errors import AccessDenied, NoSuchBucket, WrongCredentials
 from sprawl.objects.opening import open_store, open_store_here
@@ -27,8 +26,12 @@ from tests.objects.conftest import cloud_environment
 from tests.objects.contract import PART, judge, pattern, pieces
 from tests.runtime.conftest import RealPlace
 from tools import emulators
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(brokers.is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [
+    pytest.mark.needs("go", "npm"),
+    pytest.mark.skipif(brokers.is_kafka(), reason="Apache Kafka brings no object store"),
+]
 
 POLICY = Policy(part_bytes=PART, deadline=30.0)
 EMULATORS = {"gs": emulators.fake_gcs, "az": emulators.azurite}
@@ -138,7 +141,7 @@ def test_a_broker_without_a_volume_is_killed_and_starts_again_with_all_records(u
         until(
             "a segment is uploaded", lambda: admin("tier", "verify", "--from", url, "--deep")["segments"], 60, pause=1
         )
-        until_read("the table has the records", lambda: rows_in(table_of(first)) >= 500, 60, pause=0.2)
+        until("the table has the records", lambda: rows_in(table_of(first)) >= 500, 60, pause=0.2)
         write(first.bootstrap, "orders", range(500, 1000))
         first.kill()
     with brokers.server(tmp_path / "second", settings) as second:

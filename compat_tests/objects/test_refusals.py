@@ -36,6 +36,8 @@ from tests.objects.contract import PART, keys, pattern, pieces
 from tests.runtime.conftest import RealPlace
 from tools.minio import USER, Minio, make_bucket
 
+pytestmark = pytest.mark.needs("minio")
+
 POLICY = Policy(part_bytes=PART, deadline=10.0, attempt=5.0)
 
 

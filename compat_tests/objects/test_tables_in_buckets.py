@@ -17,6 +17,8 @@ from compat_tests.brokers import Server
 from compat_tests.conftest import create_topic
 from tools.minio import make_bucket
 
+pytestmark = pytest.mark.needs("minio")
+
 _TABLE = {"sprawl.table.mode": "auto", "sprawl.table.target.lag.ms": "1000"}
 _ROUNDS, _RECORDS = 3, 500
 

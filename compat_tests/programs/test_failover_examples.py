@@ -14,7 +14,7 @@ import pytest
 from compat_tests.programs.building import go_test_program, junit_classes, npm_installed
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.timeout(600)]
+pytestmark = pytest.mark.timeout(600)
 
 EXAMPLES = Path(__file__).parents[2] / "docs" / "examples" / "failover"
 
@@ -40,7 +40,11 @@ def node(directory: Path) -> list[str]:
 
 @pytest.mark.parametrize(
     ("command", "passed"),
-    [(junit, " 1 tests successful"), (go, "--- PASS"), (node, "# pass 1")],
+    [
+        pytest.param(junit, " 1 tests successful", marks=pytest.mark.needs("java")),
+        pytest.param(go, "--- PASS", marks=pytest.mark.needs("go")),
+        pytest.param(node, "# pass 1", marks=pytest.mark.needs("node", "npm")),
+    ],
     ids=["junit", "go", "node"],
 )
 def test_a_record_survives_its_leader(command: Callable[[Path], list[str]], passed: str, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ import pytest
 from compat_tests.brokers import Server
 from compat_tests.raw.batches import batch
 from compat_tests.raw.wire import Connection, message
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 Connect = Callable[[], Connection]
 

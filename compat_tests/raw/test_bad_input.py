@@ -19,7 +19,7 @@ from compat_tests import brokers
 from compat_tests.brokers import Server
 from compat_tests.conftest import StartBroker, create_topic
 from compat_tests.raw.wire import Connection, message
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 pytestmark = [pytest.mark.feature("bad input"), pytest.mark.timeout(300)]
 #: What the broker may grow by: buffers of the connections that come and go, not what the peers claim to send.

@@ -28,7 +28,7 @@ from compat_tests.raw.conftest import (
     produced,
 )
 from compat_tests.raw.wire import message
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.feature("every version")
 

@@ -12,7 +12,7 @@ from compat_tests.conftest import MakeTopic
 from compat_tests.raw.batches import batch, records
 from compat_tests.raw.conftest import Connection, fetch_request, fetched, id_of, produce, produce_request
 from compat_tests.raw.wire import message
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 sessions = pytest.mark.feature("fetch sessions")
 errors = pytest.mark.feature("errors")

@@ -12,7 +12,7 @@ from compat_tests.moments import LATELY
 from compat_tests.raw.batches import batch, records, spoiled, with_length, with_magic
 from compat_tests.raw.conftest import Connection, fetch_request, fetched, id_of, produce, produce_request, produced
 from compat_tests.raw.wire import message
-from compat_tests.waiting import until, until_read
+from tools.harness.waiting import until
 
 errors = pytest.mark.feature("errors")
 idempotence = pytest.mark.feature("idempotence")
@@ -97,7 +97,7 @@ def test_without_acks_there_is_no_answer(connection: Connection, topic: str) -> 
     id_of(connection, topic)
     connection.send(produce_request(topic, batch(b"v"), acks=0), 9)
     assert connection.ask(message("ApiVersionsRequest")(), 0).error_code == 0
-    until_read("the record", lambda: end_of(connection, topic) == 1)
+    until("the record", lambda: end_of(connection, topic) == 1)
 
 
 @pytest.mark.feature("acks")

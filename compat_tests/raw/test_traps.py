@@ -12,7 +12,7 @@ from compat_tests import brokers
 from compat_tests.raw.batches import batch
 from compat_tests.raw.conftest import Connect, Connection, fetch_request, id_of, produce_request
 from compat_tests.raw.wire import encode, message
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.feature("errors")
 

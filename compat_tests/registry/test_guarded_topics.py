@@ -18,7 +18,7 @@ from google.protobuf.duration_pb2 import Duration
 
 from compat_tests import brokers
 from tools.bench.kafka_dist import obtain
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
 
 pytest.importorskip("authlib", reason="confluent-kafka[avro,json,protobuf,schemaregistry] is not installed")
 from confluent_kafka.schema_registry import SchemaRegistryClient, header_schema_id_serializer
@@ -84,6 +84,7 @@ def test_librdkafka_learns_which_records_are_wrong(broker: SprawlServer, kind: s
         assert error_of(None, partition) is None
 
 
+@pytest.mark.needs("java")
 def test_java_learns_which_records_are_wrong(broker: SprawlServer) -> None:
     records = [(kind, value) for kind in FORMATS for value in (*wrong_records(broker, kind), serialized(broker, kind))]
     dist = obtain()

@@ -7,18 +7,16 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from google.protobuf import descriptor_pool, message_factory
-from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
-
-from compat_tests.cluster.machine import Machine
-from compat_tests.cluster.nodes import HOST
-
-pytest.importorskip("authlib", reason="confluent-kafka[avro,json,protobuf,schemaregistry] is not installed")
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient, SchemaRegistryError
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.json_schema import JSONDeserializer, JSONSerializer
 from confluent_kafka.schema_registry.protobuf import ProtobufDeserializer, ProtobufSerializer
 from confluent_kafka.serialization import MessageField, SerializationContext
+from google.protobuf import descriptor_pool, message_factory
+from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
+
+from compat_tests.cluster.nodes import HOST
+from tools.harness.sprawl_server import SprawlServer
 
 pytestmark = pytest.mark.filterwarnings("ignore")  # the client leaves its connections to the garbage collector
 AVRO = {"type": "record", "name": "Order", "fields": [{"name": "books", "type": "int"}]}
@@ -27,8 +25,8 @@ JSON = {"title": "Order", "type": "object", "properties": {"books": {"type": "in
 
 @pytest.fixture(scope="module")
 def registry(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SchemaRegistryClient]:
-    with Machine(tmp_path_factory.mktemp("registry"), nodes=1) as machine:
-        yield SchemaRegistryClient({"url": f"http://{HOST}:{machine.http}"})
+    with SprawlServer(tmp_path_factory.mktemp("registry")) as machine:
+        yield SchemaRegistryClient({"url": f"http://{HOST}:{machine.http_port}"})
 
 
 def order_message() -> Any:

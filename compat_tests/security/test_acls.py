@@ -14,7 +14,9 @@ from compat_tests.conftest import StartBroker
 from compat_tests.java_tools.tools import call
 from sprawl.admin import cli
 from sprawl.operations.errors import DENIED
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+
+pytestmark = pytest.mark.needs("java")
 
 PLAIN: Final = "org.apache.kafka.common.security.plain.PlainLoginModule"
 
@@ -47,7 +49,7 @@ def written(address: str, topic: str) -> KafkaError | None:
 def test_acl_created_by_kafka_acls_is_explained_and_enforced(start_broker: StartBroker) -> None:
     if brokers.is_kafka():
         pytest.skip("Kafka sets up its users in another way")
-    mine, theirs = free_port(), free_port()
+    mine, theirs = leased_port(), leased_port()
     bootstrap, address = f"127.0.0.1:{mine}", f"127.0.0.1:{theirs}"
     settings = {
         "listeners": f"PLAINTEXT://{bootstrap},SASL_PLAINTEXT://{address}",

@@ -11,7 +11,7 @@ from kafka import KafkaConsumer, KafkaProducer
 
 from compat_tests import brokers
 from tools.certificates import Authority
-from tools.ports import free_port
+from tools.harness.ports import leased_port
 
 pytestmark = pytest.mark.skipif(brokers.is_kafka(), reason="its listeners are set up in another way")
 LARGE = b"x" * 900_000
@@ -28,7 +28,7 @@ class Secured:
 @pytest.fixture(scope="module")
 def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Secured]:
     files = tmp_path_factory.mktemp("tls")
-    authority, address = Authority(), f"127.0.0.1:{free_port()}"
+    authority, address = Authority(), f"127.0.0.1:{leased_port()}"
     ca = authority.file(files / "ca.pem")
     settings = {
         "ssl.keystore.location": authority.sign("broker", "127.0.0.1").pem(files / "broker.pem"),

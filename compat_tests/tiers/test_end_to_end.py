@@ -14,9 +14,9 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from compat_tests.brokers import Server, is_kafka
-from compat_tests.waiting import until
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
 
 MIB = 1024 * 1024
 TOTAL, LOCAL, SEGMENT, RECORD = 60 * MIB, 6 * MIB, 2 * MIB, 20_000

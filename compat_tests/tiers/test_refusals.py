@@ -12,13 +12,13 @@ from confluent_kafka.admin import AdminClient, NewTopic
 from typer.testing import CliRunner
 
 from compat_tests.brokers import Server, is_kafka
-from compat_tests.waiting import until
 from sprawl.admin import cli
 from sprawl.operations.errors import DENIED, NOT_FOUND
-from tools.bench.server import UnavailableError
+from tools.harness.server import UnavailableError
+from tools.harness.waiting import until
 from tools.minio import Minio
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
 
 ENABLED = {"remote.log.storage.system.enable": "true", "log.retention.check.interval.ms": "200"}
 CONFIGS = {"remote.storage.enable": "true", "internal.segment.bytes": "20000", "local.retention.bytes": "0"}

@@ -18,11 +18,11 @@ from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.brokers import Server, is_kafka
-from compat_tests.waiting import until, until_read
 from sprawl.admin import cli
 from sprawl.operations.errors import CONFLICT, UNHEALTHY
+from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
 
 DEADLINE = 120.0
 SETTINGS = {
@@ -60,7 +60,7 @@ def test_a_cluster_is_built_again_from_its_bucket(lost: Server, tier_url: str, t
     produce(lost.bootstrap, "plain", 0)
     commit(lost.bootstrap, "billing", {("orders", 0): 120, ("orders", 1): RECORDS, ("plain", 0): 33})
     target = tmp_path / "new" / "data"
-    planned = until_read(
+    planned = until(
         "the backup has all that was sent", lambda: _plan_that_has_all(tier_url, target), DEADLINE, pause=0.3
     )
     assert not target.exists(), "a plan changes nothing"

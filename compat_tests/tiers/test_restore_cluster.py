@@ -16,8 +16,8 @@ from typer.testing import CliRunner
 
 from compat_tests.brokers import is_kafka
 from compat_tests.cluster.nodes import Cluster, Node
-from compat_tests.waiting import until
 from sprawl.admin import cli
+from tools.harness.waiting import until
 
 pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
 

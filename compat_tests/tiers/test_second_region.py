@@ -30,12 +30,12 @@ from compat_tests.tiers.test_restore import (
     read,
     restore,
 )
-from compat_tests.waiting import until_read
 from sprawl.admin import cli
 from tests.objects.conftest import REGION
+from tools.harness.waiting import until
 from tools.minio import SECRET, USER, Minio, make_bucket, minio
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [pytest.mark.needs("minio"), pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
 
 
 @dataclass
@@ -46,14 +46,8 @@ class Region:
 
 
 @pytest.fixture
-def regions(
-    request: pytest.FixtureRequest, real_minio: Minio | None, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> Iterator[tuple[Region, Region]]:
+def regions(endpoint: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[tuple[Region, Region]]:
     east = _directory(tmp_path / "east")
-    if real_minio is None:
-        yield _directory(tmp_path / "west"), east
-        return
-    request.getfixturevalue("endpoint")  # sets the credentials
     with minio(tmp_path / "minio-west") as west:
         yield _bucket(tmp_path / "aws-config", monkeypatch, west), east
 
@@ -133,7 +127,7 @@ def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Re
         make_topics(first.bootstrap)
         sent = produce(first.bootstrap, "orders", 0)
         commit(first.bootstrap, "billing", {("orders", 0): 120})
-        until_read("the east has all", lambda: ready(east, tmp_path / "east-1" / "data", RECORDS), DEADLINE, pause=0.3)
+        until("the east has all", lambda: ready(east, tmp_path / "east-1" / "data", RECORDS), DEADLINE, pause=0.3)
         west.lose()
         lose(first)
 
@@ -149,7 +143,7 @@ def test_a_cluster_goes_on_in_the_second_region_and_comes_back(regions: tuple[Re
     with broker(tmp_path / "east-1", east, west) as second:
         close_segments(second.bootstrap)
         owner = promoted["new_cluster_id"]
-        until_read(
+        until(
             "the west has all",
             lambda: complete(west, tmp_path / "west-2" / "data", len(kept), owner),
             DEADLINE,

@@ -14,6 +14,7 @@ from sprawl.operations.seeking import seek
 from sprawl.operations.topics import create_topic, plan_purge, purge_topics, undo_notes
 from tests.api.asked import RESTRICTED, asked
 from tests.api.test_undo import SessionWithApi
+from tools.harness.waiting import eventually
 
 DELETED = "/v1/deleted-topics"
 
@@ -28,12 +29,6 @@ async def next_offsets(api, topic):
 
 def kept_directories(tmp_path):
     return list((tmp_path / "data").glob("*-kept-delete"))
-
-
-async def until(holds):
-    async with asyncio.timeout(60):
-        while not await holds():
-            await asyncio.sleep(0.05)
 
 
 @pytest.mark.parametrize("name", ["orders", "x" * 249])
@@ -106,7 +101,7 @@ async def test_purge_of_a_live_topic_spares_earlier_ones_of_its_name(tmp_path: P
         assert await next_offsets(api, "first") == [1]
         await purge_topics(session, await plan_purge(session, ["orders"]))
         assert (await undelete(api, "orders"))[0] == 404
-        await until(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
+        await eventually(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
 
 
 async def test_topic_is_given_up_when_its_time_is_over(tmp_path: Path) -> None:
@@ -116,7 +111,7 @@ async def test_topic_is_given_up_when_its_time_is_over(tmp_path: Path) -> None:
         assert kept_directories(tmp_path)
         controller = api.world.built[0].metadata.controller
         await controller.set_config(ConfigKind.BROKER, "", "sprawl.deleted.topic.retention.ms", "0")
-        await until(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
+        await eventually(lambda: asyncio.to_thread(lambda: not kept_directories(tmp_path)))
         await api.world.create("other")
         await api.world.delete("other")
         assert await api.get(DELETED) == []

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import shutil
 
 import pytest
 
 from sprawl.runtime.durations import duration_text
 from tests.console.test_sql_result import computed
 
-pytestmark = pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+pytestmark = pytest.mark.needs("node")
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import json
 import re
-import shutil
 import subprocess
 from importlib.resources import files
 from pathlib import Path
@@ -78,7 +77,7 @@ def printed(script: str) -> str:
     return subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+@pytest.mark.needs("node")
 def test_browsers_leave_names_of_dots_in_the_path() -> None:
     script = """
         const id = "..";
@@ -87,7 +86,7 @@ def test_browsers_leave_names_of_dots_in_the_path() -> None:
     assert printed(script) == "/v1/groups/%252E%252E/lag #/groups/..\n"
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+@pytest.mark.needs("node")
 def test_a_refusal_in_plain_text_is_shown_with_its_reason() -> None:
     script = """
         const headers = { "Content-Type": "text/plain; charset=utf-8" };
@@ -110,7 +109,7 @@ def returned(text: str) -> list[RecordLine]:
     return [each for line in text.removeprefix("\ufeff").splitlines() for each in source.read(line.encode())]
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+@pytest.mark.needs("node")
 def test_downloads_keep_text_and_digits_also_in_spreadsheets() -> None:
     record = {"partition": 1, "offset": 7, "timestamp": 0, "key": "0017", "headers": [{"name": "a", "value": "=1|x()"}]}
     value = '{"id": 12345678901234567890, "note": "say \\"hi\\", now", "left": -5}'
@@ -133,7 +132,7 @@ def test_downloads_keep_text_and_digits_also_in_spreadsheets() -> None:
     assert json.loads(line)["value_schema"] == "7"
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+@pytest.mark.needs("node")
 def test_a_spreadsheet_has_all_headers_of_a_message() -> None:
     headers = [{"name": "to", "value": "ada"}, {"name": "to", "value": "eve"}]
     headers += [{"name": f"h{at}", "value": str(at)} for at in range(100)]

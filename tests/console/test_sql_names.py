@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -20,7 +19,7 @@ COLUMNS = [
     {"name": "amount", "type": "DECIMAL(9,2)"},
 ]
 
-pytestmark = pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+pytestmark = pytest.mark.needs("node")
 
 
 def called(expression: str, *given: Any) -> Any:

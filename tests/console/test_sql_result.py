@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -14,7 +13,7 @@ import sprawl.console
 
 STATIC = Path(sprawl.console.__file__).with_name("static")
 
-pytestmark = pytest.mark.skipif(shutil.which("node") is None, reason="needs Node.js")
+pytestmark = pytest.mark.needs("node")
 
 
 def computed(expression: str, value: Any, module: str = "views/sql_result.mjs") -> Any:

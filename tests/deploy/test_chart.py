@@ -26,8 +26,8 @@ from sprawl.config.loading import load
 from sprawl.config.members import members_of
 from sprawl.wire.sasl import Credentials
 from tests.deploy.test_packaging_files import entrypoint
+from tools.harness.ports import leased_ports
 from tools.manifests import MANIFESTS, generated
-from tools.ports import free_ports
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 CHART = DEPLOY / "helm" / "sprawl"
@@ -36,7 +36,7 @@ INSIDE = {"name": "kafka", "port": 9092}
 OUTSIDE = {"name": "outside", "port": 443, "host": "kafka.example.com"}
 Manifests = dict[tuple[str, str], Any]
 
-pytestmark = pytest.mark.skipif(shutil.which("helm") is None, reason="needs helm, as conda-forge has it")
+pytestmark = pytest.mark.needs("helm")
 
 
 def render(directory: Path, chart: Path = CHART, **changes: Any) -> Manifests:
@@ -160,7 +160,7 @@ def test_an_empty_pod_waits_for_a_silent_one(answers: list[str | None], choice: 
 
 
 def test_one_question_tells_two_pods_that_both_are_empty() -> None:
-    program, address = pod_program("defaults"), ("127.0.0.1", free_ports(1))
+    program, address = pod_program("defaults"), ("127.0.0.1", leased_ports(1))
     with program.answering_empty(address) as askers:
         assert (program.ask_pod(*address, "sprawl-1", "0.3"), askers) == ("empty", {"sprawl-1"})
     assert program.ask_pod(*address, "sprawl-1", "0.3") is None

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import runpy
-import shutil
 import ssl
 import subprocess
 import time
@@ -16,18 +15,14 @@ from typing import Any
 
 import pytest
 
-from tools.ports import free_ports
+from tools.harness.ports import leased_ports
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 STATEFUL_SETS = "/apis/apps/v1/namespaces/default/statefulsets"
 SECRETS = "/api/v1/namespaces/default/secrets"
 
 pytestmark = [
-    pytest.mark.real_processes,
-    pytest.mark.skipif(
-        not all(map(shutil.which, ("etcd", "kube-apiserver", "helm"))),
-        reason="needs etcd, kube-apiserver and helm, as conda-forge has them",
-    ),
+    pytest.mark.needs("etcd", "kube-apiserver", "helm"),
     pytest.mark.timeout(300),
 ]
 
@@ -37,7 +32,7 @@ class Kubernetes:
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
-        etcd, peers, api = range(first := free_ports(3), first + 3)
+        etcd, peers, api = range(first := leased_ports(3), first + 3)
         self.store, self.url = f"http://127.0.0.1:{etcd}", f"https://127.0.0.1:{api}"
         self.certificate = directory / "certificates" / "apiserver.crt"
         self._etcd = {

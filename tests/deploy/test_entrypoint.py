@@ -17,8 +17,6 @@ from sprawl.config.access import parse_jaas
 from sprawl.config.loading import load
 from sprawl_protocol.identifiers import text_of
 
-pytestmark = pytest.mark.real_processes
-
 ENTRYPOINT = Path(__file__).parents[2] / "deploy/docker/entrypoint.py"
 SPRAWL = """#!{python}
 import json, os, sys

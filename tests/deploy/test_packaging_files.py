@@ -58,7 +58,7 @@ def test_the_container_file_is_what_a_linter_wants() -> None:
         assert "rm -rf /var/lib/apt/lists" in rest
 
 
-@pytest.mark.skipif(HADOLINT is None, reason="hadolint is not here")
+@pytest.mark.needs("hadolint")
 def test_hadolint_has_nothing_against_the_container_file() -> None:
     command = [str(HADOLINT), "--no-color", str(DEPLOY / "docker/Dockerfile")]
     done = subprocess.run(command, capture_output=True, text=True, timeout=100)
@@ -200,7 +200,7 @@ def test_the_unit_notifies_is_watched_and_has_time_to_stop() -> None:
     assert int(service["TimeoutStopSec"].removesuffix("s")) * 1000 > settings.sprawl_shutdown_timeout_ms + 5000
 
 
-@pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not here")
+@pytest.mark.needs("systemd-analyze")
 @pytest.mark.parametrize("name", ["sprawl.service", "sprawl@.service"])
 def test_systemd_has_nothing_against_the_unit(tmp_path: Path, name: str) -> None:
     unit = tmp_path / name

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Sequence
@@ -18,32 +17,11 @@ import pytest
 
 from tests.docs.exceptions import IN_TURN, NOT_IN_TURN, NOT_RUN, PATH, why_not
 from tests.docs.steps import steps
-
-pytestmark = pytest.mark.real_processes
+from tools.harness.needs import UNSHARE
 
 TOP = Path(__file__).parents[2]
 PAGES = [path.relative_to(TOP).as_posix() for path in (TOP / "README.md", *sorted((TOP / "docs").rglob("*.md")))]
 TO_RUN = [page for page in PAGES if any(why_not(page, step) is None for step in steps((TOP / page).read_text("utf-8")))]
-UNSHARE = [
-    "unshare",
-    *(["--map-root-user"] if os.geteuid() else []),
-    "--net",
-    "--mount",
-    "--pid",
-    "--fork",
-    "--kill-child",
-]
-
-
-@pytest.fixture(scope="module")
-def apart() -> list[str]:
-    """Returns the command that runs a program in its own network namespace."""
-    command = [*UNSHARE, "--mount-proc", "--"]
-    if shutil.which("unshare") is None or shutil.which("ip") is None:
-        pytest.skip("needs Linux with unshare and ip")
-    if subprocess.run([*command, "ip", "link", "set", "lo", "up"], capture_output=True, check=False).returncode:
-        pytest.skip("namespaces are not allowed here")
-    return command
 
 
 def clone(directory: Path) -> None:
@@ -59,29 +37,31 @@ def clone(directory: Path) -> None:
     (directory / ".venv" / ".broker-installed").touch()
 
 
-def follow(pages: Sequence[str], apart: list[str], tmp_path: Path) -> None:
+def follow(pages: Sequence[str], tmp_path: Path) -> None:
     clone(tmp_path / "sprawl")
     (tmp_path / ".curlrc").write_text("fail-with-body\n")  # an answer that is an error is none that the page promised
     env = {name: value for name, value in os.environ.items() if not name.startswith(("SPRAWL_", "KAFKA_", "PYTEST_"))}
     env |= {"HOME": str(tmp_path), "PYTHONPATH": str(TOP), "PATH": PATH}
     env["SPRAWL_COMPILE"] = "0"  # each clone would compile for minutes; compat_tests/compiled runs `make start` with it
     env["KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS"] = "3"  # 50 take a busy machine longer than a command is ready to wait
-    command = [*apart, sys.executable, "-m", "tests.docs.reader", *pages]
+    command = [*UNSHARE, sys.executable, "-m", "tests.docs.reader", *pages]
     done = subprocess.run(command, cwd=tmp_path / "sprawl", env=env, capture_output=True, text=True, timeout=880)
     print(done.stdout)
     assert done.returncode == 0, f"{done.stdout}\n{done.stderr}"
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("page", [page for page in TO_RUN if page not in IN_TURN[:2]])  # these two begin the next test
-def test_commands_of_documentation_page_work(page: str, apart: list[str], tmp_path: Path) -> None:
-    follow([page], apart, tmp_path)
+def test_commands_of_documentation_page_work(page: str, tmp_path: Path) -> None:
+    follow([page], tmp_path)
 
 
+@pytest.mark.needs("namespaces")
 @pytest.mark.timeout(900)
-def test_a_reader_follows_the_how_tos_in_turn_on_one_broker(apart: list[str], tmp_path: Path) -> None:
+def test_a_reader_follows_the_how_tos_in_turn_on_one_broker(tmp_path: Path) -> None:
     assert {page for page in PAGES if "/how-to/" in page} - set(IN_TURN) == NOT_IN_TURN.keys()
-    follow(IN_TURN, apart, tmp_path)
+    follow(IN_TURN, tmp_path)
 
 
 @pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])

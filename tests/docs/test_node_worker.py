@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -21,7 +20,7 @@ globalThis.fetch = async (address, { body }) => {
 """
 
 
-@pytest.mark.skipif(shutil.which("node") is None, reason="needs Node")
+@pytest.mark.needs("node")
 def test_the_worker_sends_a_receipt_again_after_503_and_504_but_not_after_409():
     (source,) = re.findall(r"```js\n(.*?)```", PAGE.read_text(), re.DOTALL)
     command = ["node", "--input-type=module"]

@@ -28,6 +28,7 @@ from sprawl.wire.dispatch import Dispatcher, Handler
 from sprawl.wire.listener import KafkaListener
 from sprawl.wire.memory import AnswerMemory, RequestMemory
 from sprawl_protocol.api import ApiKey
+from tools.harness.waiting import eventually
 from tools.simulated_runtime import SimulatedNode, Simulation
 
 PORT = 9092
@@ -91,12 +92,6 @@ class Party:
         return [event.member.node_id for event in self.events if event.what is what]
 
 
-async def until(holds: Any, limit: float) -> None:
-    async with asyncio.timeout(limit):
-        while not holds():
-            await asyncio.sleep(0.05)
-
-
 def play(world: Simulation, story: Coroutine[Any, Any, None], limit: float = 300) -> None:
     world.run(story, limit=limit)
 
@@ -115,10 +110,10 @@ def test_nodes_that_know_one_seed_find_each_other_and_their_load(world: Simulati
             await party.start("n1")
             load = Digest(cpu=party.node_id / 10)
             party.machine.loop.call_soon(party.gossip.set_digest, load)
-        await until(lambda: all(len(each.gossip.members()) == 5 for each in parties), 5)
+        await eventually(lambda: all(len(each.gossip.members()) == 5 for each in parties), 5)
         for party in parties:
             assert [party.state(other.node_id) for other in parties if other is not party] == [State.ALIVE] * 4
-        await until(lambda: all(len(each.gossip.digests()) == 5 for each in parties), 40)
+        await eventually(lambda: all(len(each.gossip.digests()) == 5 for each in parties), 40)
         assert parties[4].gossip.digests()[2] == Digest(cpu=0.2)
 
     play(world, story())
@@ -131,7 +126,7 @@ def test_a_node_that_starts_before_its_seed_finds_it_later(world: Simulation) ->
         await early.start("n2")
         await asyncio.sleep(20)
         await late.start()
-        await until(lambda: early.state(2) is late.state(1) is State.ALIVE, 5)
+        await eventually(lambda: early.state(2) is late.state(1) is State.ALIVE, 5)
 
     play(world, story())
 
@@ -143,14 +138,14 @@ def test_a_killed_node_is_dead_for_all_and_alive_again_in_its_next_life(world: S
     async def story() -> None:
         for party in parties:
             await party.start("n1")
-        await until(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
+        await eventually(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
         three.machine.kill()
-        await until(lambda: one.state(3) is not State.ALIVE, 2)
-        await until(lambda: one.state(3) is two.state(3) is State.DEAD, 10)
+        await eventually(lambda: one.state(3) is not State.ALIVE, 2)
+        await eventually(lambda: one.state(3) is two.state(3) is State.DEAD, 10)
         assert one.saw(MemberChange.SUSPECTED) == two.saw(MemberChange.SUSPECTED) == [3]
         three.machine.boot()
         await three.start("n1")
-        await until(lambda: one.state(3) is two.state(3) is State.ALIVE, 5)
+        await eventually(lambda: one.state(3) is two.state(3) is State.ALIVE, 5)
 
     play(world, story())
 
@@ -162,11 +157,11 @@ def test_node_that_leaves_gracefully_is_never_suspected(world: Simulation) -> No
     async def story() -> None:
         for party in parties:
             await party.start("n1")
-        await until(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
+        await eventually(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
         began = world.now
         await three.machine.run(three.gossip.stop())
         assert world.now - began < 1
-        await until(lambda: one.state(3) is two.state(3) is State.LEFT, 1)
+        await eventually(lambda: one.state(3) is two.state(3) is State.LEFT, 1)
         assert one.saw(MemberChange.SUSPECTED) == []
 
     play(world, story())
@@ -178,7 +173,7 @@ def test_blocked_udp_port_is_logged_and_suspects_no_node(world: Simulation, capl
     async def story() -> None:
         for party in parties:
             await party.start("n1")
-        await until(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
+        await eventually(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
         world.links.isolate("n3", tcp=False)
         await asyncio.sleep(60)
         assert [one.saw(MemberChange.SUSPECTED) for one in parties] == [[], [], []]
@@ -198,7 +193,7 @@ def test_short_silence_over_udp_is_not_taken_for_a_blocked_port(
     async def story() -> None:
         for party in parties:
             await party.start("n1")
-        await until(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
+        await eventually(lambda: all(len(each.gossip.members()) == 3 for each in parties), 5)
         for _ in range(5):
             world.links.isolate("n3", tcp=False)
             await asyncio.sleep(1)
@@ -217,7 +212,7 @@ def test_a_wrong_secret_is_told_on_both_sides_and_not_again_and_again(
     async def story() -> None:
         await one.start()
         await two.start("n1")
-        await until(lambda: one.state(2) is two.state(1) is State.ALIVE, 5)
+        await eventually(lambda: one.state(2) is two.state(1) is State.ALIVE, 5)
         caplog.clear()
         one.events.clear()
         await two.again("n1", secret=OTHER_SECRET)
@@ -259,7 +254,7 @@ def test_two_nodes_with_one_id_are_told(world: Simulation, caplog: pytest.LogCap
     async def story() -> None:
         await one.start()
         await two.start("n1")
-        await until(lambda: one.state(2) is State.ALIVE, 5)
+        await eventually(lambda: one.state(2) is State.ALIVE, 5)
         await double.start("n1", directory="another disk")
         await asyncio.sleep(5)
         known = one.gossip.known(2)
@@ -276,7 +271,7 @@ def test_noise_on_the_port_is_refused_and_harmless(world: Simulation, caplog: py
     async def story() -> None:
         await one.start()
         await two.start("n1")
-        await until(lambda: one.state(2) is State.ALIVE, 5)
+        await eventually(lambda: one.state(2) is State.ALIVE, 5)
         endpoint = await world.driver.runtime.network.datagram("0.0.0.0", 0)
         rng = world.driver.runtime.rng
         for size in range(1, 300):

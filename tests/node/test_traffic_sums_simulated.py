@@ -6,7 +6,8 @@ import pytest
 
 from sprawl.contract.loads import TrafficQuery
 from sprawl.node.monitoring_feature import MonitoringFeature
-from tests.test_lost_majority_simulated import is_ready, quorum_of, until
+from tests.test_lost_majority_simulated import is_ready, quorum_of
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
@@ -23,9 +24,9 @@ def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
     async def story() -> None:
         members = list(cluster.members.values())
         cluster.start()
-        await until(lambda: all(map(is_ready, members)) and len(quorum_of(members[0]).voters) == 3)
+        await eventually(lambda: all(map(is_ready, members)) and len(quorum_of(members[0]).voters) == 3)
         await create(ClientLinks(world.driver.runtime, ["n1"]), partitions=1, replicas=3, min_isr=2)
-        await until(lambda: all(TOPIC in quorum_of(member).image.topics for member in members))
+        await eventually(lambda: all(TOPIC in quorum_of(member).image.topics for member in members))
         end = monitoring_of(members[0]).traffic_sums.sampled_until()
         for member in members:
             monitoring_of(member).history.note_traffic(end - 60_000, {TOPIC: (0, 0, 0)})
@@ -39,7 +40,7 @@ def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
             dying.kill()
             assert await asked.machine.run(sums.rates(query, None)) == (expected, [dying.node_id])
             dying.restart()
-            await until(lambda: all(map(is_ready, members)))
+            await eventually(lambda: all(map(is_ready, members)))
             rates, _ = await dying.machine.run(monitoring_of(dying).traffic_sums.rates(query, None))
             assert rates == expected
         cluster.stop()

@@ -22,8 +22,6 @@ from tests.objects.conftest import aws_environment, new_bucket
 from tests.runtime.conftest import RealPlace
 from tools.minio import make_bucket
 
-pytestmark = pytest.mark.real_processes
-
 
 @pytest.mark.parametrize(
     "told",

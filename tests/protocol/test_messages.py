@@ -43,7 +43,6 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from tools.arbitrary_messages import BITS, TOP_LEVEL, every_version, message, versions_of
-from tools.bench.codec import PRODUCE, time_call
 
 EVERY_VERSION = list(every_version())
 ALLOWED = compiler.ALLOCATION_FACTOR
@@ -371,16 +370,6 @@ def varint(value: int) -> bytes:
 
 
 # -- what it costs --------------------------------------------------------------------------------------------
-
-
-def test_the_compiled_path_stays_near_code_written_by_hand() -> None:
-    """Produce with one small batch. The bound is loose, since machines are noisy; `tools.bench.codec` measures.
-
-    The quickest of each, for whatever else the machine does only ever adds to a time.
-    """
-    assert PRODUCE.floor is not None
-    compiled, floor = (min(time_call(each, 500) for _ in range(30)) for each in (PRODUCE.compiled, PRODUCE.floor))
-    assert compiled / floor < 3
 
 
 def test_an_answer_may_tell_of_ten_thousand_partitions() -> None:

@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 from uuid import UUID
 
+import pytest
+
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.records import (
@@ -40,9 +42,9 @@ from sprawl.metadata.records import (
 )
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, write_snapshot
 from sprawl_protocol.messages import KRaftVersionRecord, LeaderChangeMessage, Voter, VotersRecord, VotersRecordVoter
-from tests.kafka_tools import dump_log_segments, needs_kafka
+from tests.kafka_tools import dump_log_segments
 
-pytestmark = needs_kafka
+pytestmark = pytest.mark.needs("java")
 
 ID, OTHER = UUID(int=0x1234_5678 << 64), UUID(int=0x9ABC_DEF0 << 64)
 VOTERS = VotersRecord(voters=[VotersRecordVoter(voter_id=1, voter_directory_id=ID)])

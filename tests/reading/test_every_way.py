@@ -4,13 +4,9 @@ from __future__ import annotations
 
 import json
 
-import pytest
-
 from sprawl_protocol.errors import ErrorCode
 from tests.api.asked import RESTRICTED, asked
 from tests.reading.producing import QUEUES, avro_record, command, framed, posted, received, register, searched, send
-
-pytestmark = pytest.mark.real_processes
 
 NUMBER = {"name": "n", "type": "int"}
 SECRET = {"name": "secret", "type": "string"}

@@ -11,7 +11,7 @@ from confluent_kafka import Producer
 
 from tests.test_start import start  # noqa: F401 - a fixture
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")]
+pytestmark = [pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")]
 
 MOST_MEGABYTES = 256
 SETTINGS = ("share.coordinator.state.topic.num.partitions=1", "offsets.topic.num.partitions=1")

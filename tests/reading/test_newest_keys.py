@@ -6,7 +6,6 @@ import asyncio
 import json
 from urllib.parse import quote
 
-import pytest
 from confluent_kafka import Producer
 
 from sprawl.operations import key_search
@@ -37,7 +36,6 @@ async def test_the_newest_record_may_be_in_any_partition(tmp_path, monkeypatch):
             assert await values_of(api, "t", "k") == [str(partition)]
 
 
-@pytest.mark.real_processes
 async def test_a_key_is_the_same_in_each_version_and_form_of_its_schema(tmp_path):
     async with asked(tmp_path, **RESTRICTED, sprawl_masked_fields="t:key") as api:
         await api.world.create("t", partitions=2)
@@ -88,7 +86,6 @@ def test_keys_of_json_and_protobuf_have_one_identity_and_other_types_another():
     assert KeyIdentities(codecs).has_unmatched_fields
 
 
-@pytest.mark.real_processes
 async def test_each_way_names_records_behind_an_open_transaction(tmp_path):
     async with asked(tmp_path, **QUEUES) as api:
         await api.world.create("t")

@@ -18,7 +18,7 @@ MODULE = "tests.runtime.test_companion"
 SIZES = (0, 1, 100_000, 5_000_000, 3)
 
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.usefixtures("findable")]
+pytestmark = pytest.mark.usefixtures("findable")
 
 
 async def echo() -> None:

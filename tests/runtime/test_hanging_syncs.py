@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -35,8 +34,8 @@ store.close()
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux" or not shutil.which("cc"), reason="needs Linux and a C compiler")
-@pytest.mark.real_processes
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+@pytest.mark.needs("cc")
 def test_writes_never_wait_for_hanging_syncs_and_take_limited_memory(tmp_path: Path) -> None:
     library = tmp_path / "limping_disk.so"
     subprocess.run(["cc", "-shared", "-fPIC", "-o", library, LIMPING_DISK, "-ldl"], check=True)

@@ -26,7 +26,7 @@ ECHO = "tests.runtime.test_worker:echo"
 MIB = 1024 * 1024
 
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.usefixtures("findable")]
+pytestmark = pytest.mark.usefixtures("findable")
 
 
 def echo() -> Callable[[bytes], bytes]:

@@ -13,7 +13,7 @@ from sprawl.config.identity import STATE_FILE
 from sprawl.server.data_directory import directories_of_machine
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, to give a file away")
+@pytest.mark.needs("root")
 def test_the_owner_of_the_files_counts_not_that_of_the_volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     config = BrokerConfig.of({"log.dirs": str(tmp_path)})
     (tmp_path / STATE_FILE).touch()

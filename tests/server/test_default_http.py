@@ -18,7 +18,8 @@ from sprawl.admin import http_api
 from sprawl.config.members import members_of
 from sprawl.server.options import load_start
 from sprawl.server.supervisor import ports_in_use
-from tools.ports import free_port
+from tools.harness.ports import lease
+from tools.harness.sprawl_server import SprawlServer
 
 ABOVE = 552
 
@@ -26,45 +27,28 @@ ABOVE = 552
 @contextmanager
 def taken_port() -> Iterator[int]:
     """Yields a port in use, with a free one `ABOVE` below it."""
-    while True:
-        port = free_port() + ABOVE
-        try:
-            listener = socket.create_server(("127.0.0.1", port))
-        except (OSError, OverflowError):
-            continue
-        with listener:
-            yield port
-        return
+    port = lease([0, ABOVE]) + ABOVE
+    with socket.create_server(("127.0.0.1", port)):
+        yield port
 
 
-@contextmanager
-def started(directory: Path, port: int) -> Iterator[str]:
-    """Yields the log up to the moment at which the node is ready."""
-    command = [str(Path(sys.executable).with_name("sprawl")), "start", "--data-dir", str(directory)]
-    command += ["--listeners", f"PLAINTEXT://127.0.0.1:{port}"]
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as node:
-        try:
-            log = ""
-            while "ready in" not in log:
-                assert node.stderr is not None
-                line = node.stderr.readline()
-                assert line, log
-                log += line
-            yield log
-        finally:
-            node.kill()
+class WithoutHttpOption(SprawlServer):
+    def address_options(self) -> list[str]:
+        return ["--listeners", f"PLAINTEXT://{self.bootstrap}"]
+
+    def ready(self) -> bool:
+        return "ready in" in self.said()
 
 
-@pytest.mark.real_processes
 def test_a_node_serves_the_console_by_default_and_needs_no_free_port_for_it(tmp_path: Path) -> None:
-    with taken_port() as http_port, started(tmp_path, http_port - ABOVE) as log:
-        assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in log
+    with taken_port() as http_port, WithoutHttpOption(tmp_path / "taken", port=http_port - ABOVE) as node:
+        assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in node.said()
         ask = [str(Path(sys.executable).with_name("sprawl-admin")), "alert", "list"]
         done = subprocess.run(
             [*ask, "-b", f"127.0.0.1:{http_port - ABOVE}"], capture_output=True, text=True, check=False
         )
         assert "no broker serves HTTP" in done.stderr, "commands must not ask the other program"
-    with started(tmp_path, http_port - ABOVE):
+    with WithoutHttpOption(tmp_path / "free", port=http_port - ABOVE):
         for path in ("/console/", "/subjects", "/v1/topics"):
             with urllib.request.urlopen(f"http://127.0.0.1:{http_port}{path}") as answer:
                 assert answer.status == 200

@@ -8,7 +8,6 @@ import signal
 import socket
 import subprocess
 import sys
-from contextlib import suppress
 from pathlib import Path
 from uuid import UUID
 
@@ -23,17 +22,11 @@ from sprawl.server.demo.nodes import HOST, HTTP_ABOVE, NEWCOMER
 from sprawl.server.demo.running import run_demo, started
 from sprawl.server.demo.story import DemoError
 from tests.intelligence.test_forecaster import BEGIN, begun, foresee
-from tools.ports import free_ports
+from tools.harness.ports import lease
 
 
 def demo_port() -> int:
-    """Returns a free port whose HTTP ports are free, too."""
-    while True:
-        port = free_ports(NEWCOMER)
-        with suppress(OSError):
-            for number in range(NEWCOMER):
-                socket.create_server((HOST, port + HTTP_ABOVE + number)).close()
-            return port
+    return lease([*range(NEWCOMER), *range(HTTP_ABOVE, HTTP_ABOVE + NEWCOMER)])
 
 
 def test_invented_past_makes_the_forecaster_expect_the_sale_at_its_time() -> None:
@@ -59,7 +52,6 @@ def test_demo_leaves_another_broker_on_its_port_alone() -> None:
         run_demo(port, print)
 
 
-@pytest.mark.real_processes
 async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path: Path) -> None:
     lines: list[str] = []
     async with started(tmp_path, demo_port(), lines.append) as (story, shop):
@@ -76,7 +68,6 @@ async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path:
     assert re.search(r"Gossip: node 4 joined.*Gossip: node [23] (suspected|died)", "\n".join(lines), re.DOTALL)
 
 
-@pytest.mark.real_processes
 def test_ctrl_c_leaves_no_node_and_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     port = demo_port()

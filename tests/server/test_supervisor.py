@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -23,10 +23,8 @@ from sprawl.runtime.pauses import Backoff
 from sprawl.server.data_directory import prepare, prepare_all
 from sprawl.server.first_member import become_first_member
 from sprawl.server.supervisor import Supervisor, cores, nodes_for_cores, ports_in_use
-from tests.test_start import BIN, START_SECONDS, STOP_SECONDS, Process, run
-from tools.ports import free_ports
-
-pytestmark = pytest.mark.real_processes
+from tests.test_start import Start, run
+from tools.harness.waiting import SECONDS, until
 
 STAND_IN = """
 import json, os, signal, sys
@@ -292,13 +290,13 @@ finally:
 
 def test_nodes_notice_that_their_parent_was_killed() -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        server.settimeout(START_SECONDS)
+        server.settimeout(SECONDS)
         script = STAND_IN + CONNECTED.replace("PORT", str(server.getsockname()[1]))
         with subprocess.Popen([sys.executable, "-c", PARENT, script], stderr=subprocess.DEVNULL) as parent:
             nodes = [server.accept()[0] for _ in range(2)]
             try:
                 for node in nodes:
-                    node.settimeout(STOP_SECONDS)
+                    node.settimeout(SECONDS)
                     assert node.recv(1) == b"."
                 parent.kill()
                 assert [node.recv(1) for node in nodes] == [b"", b""], "their ends close as they end"
@@ -320,7 +318,7 @@ def test_systemd_hears_of_readiness_although_one_node_cannot_start(
     monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(str(tmp_path / "notify"))
-        systemd.settimeout(START_SECONDS)
+        systemd.settimeout(SECONDS)
         messages: list[bytes] = []
 
         def stop_when_ready() -> None:
@@ -352,72 +350,35 @@ def test_backoff_grows_to_a_limit_and_starts_over_after_a_long_life() -> None:
 # -- with real nodes ----------------------------------------------------------------------------------------
 
 
-@pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Callable[..., Process]]:
-    made: list[Process] = []
-
-    def start(*arguments: str, nodes: tuple[str, ...] = ("--nodes", "2")) -> Process:
-        kafka, http = free_ports(2), free_ports(2)
-        log = tmp_path / "log"
-        command = [str(BIN / "sprawl"), "start", *nodes, "--data-dir", str(tmp_path / "d"), *arguments]
-        command += ["--listeners", f"PLAINTEXT://127.0.0.1:{kafka}", "--http", f"127.0.0.1:{http}"]
-        with log.open("w") as file:
-            child = subprocess.Popen(command, stdout=file, stderr=file, stdin=subprocess.DEVNULL, text=True)
-        made.append(Process(child, log, kafka, http))
-        return made[-1]
-
-    yield start
-    for process in made:
-        process.child.kill()
-        process.child.wait()
-
-
-def wait_until(process: Process, what: Callable[[], bool]) -> None:
-    import time
-
-    deadline = time.monotonic() + START_SECONDS
-    while not what():
-        assert time.monotonic() < deadline, f"not in time:\n{process.said()}"
-        time.sleep(0.02)
-
-
-def wait_for_nodes(parent: Process) -> None:
-    def up() -> bool:
-        assert "ended with" not in parent.said(), parent.said()
-        return parent.said().count("ready in") == 2
-
-    wait_until(parent, up)
-
-
 def ready(port: int) -> bool:
     return run("sprawl", "status", "--http", f"127.0.0.1:{port}").returncode == 0
 
 
-def test_two_real_nodes_start_and_stop(cluster: Callable[..., Process], tmp_path: Path) -> None:
-    parent = cluster()
-    wait_for_nodes(parent)
-    assert ready(parent.http) and ready(parent.http + 1)
-    assert sorted(path.name for path in (tmp_path / "d").iterdir()) == ["node-1", "node-2"]
+def test_two_real_nodes_start_and_stop(start_sprawl: Start, tmp_path: Path) -> None:
+    parent = start_sprawl(nodes=2)
+    parent.wait_ready()
+    assert ready(parent.http_port) and ready(parent.http_port + 1)
+    assert sorted(path.name for path in (tmp_path / "data").iterdir()) == ["node-1", "node-2"]
     assert parent.stop() == 0, parent.said()
-    secrets = {(tmp_path / "d" / name / "cluster.secret").read_bytes() for name in ("node-1", "node-2")}
+    secrets = {(tmp_path / "data" / name / "cluster.secret").read_bytes() for name in ("node-1", "node-2")}
     assert len(secrets) == 1
     assert "node-2 | " in parent.said()
 
 
-def test_real_nodes_stop_cleanly_once_their_parent_was_killed(cluster: Callable[..., Process], tmp_path: Path) -> None:
-    parent = cluster()
-    wait_for_nodes(parent)
-    parent.child.kill()
-    parent.child.wait()
-    command = ["format", "--nodes", "2", "--data-dir", str(tmp_path / "d")]
-    wait_until(parent, lambda: run("sprawl", *command).returncode == 0)  # it is refused while a node is running
+def test_real_nodes_stop_cleanly_once_their_parent_was_killed(start_sprawl: Start, tmp_path: Path) -> None:
+    parent = start_sprawl(nodes=2)
+    parent.wait_ready()
+    parent.process.kill()
+    parent.process.wait()
+    command = ["format", "--nodes", "2", "--data-dir", str(tmp_path / "data")]
+    until("the nodes end", lambda: run("sprawl", *command).returncode == 0)  # it is refused while a node is running
 
 
-def test_single_node_becomes_the_first_of_several(cluster: Callable[..., Process], tmp_path: Path) -> None:
-    top = tmp_path / "d"
-    single = cluster(nodes=())
-    wait_until(single, lambda: "ready in" in single.said())
-    assert run("sprawl-admin", "-b", f"127.0.0.1:{single.kafka}", "topic", "create", "node", "-p", "3").returncode == 0
+def test_single_node_becomes_the_first_of_several(start_sprawl: Start, tmp_path: Path) -> None:
+    top = tmp_path / "data"
+    single = start_sprawl()
+    single.wait_ready()
+    assert run("sprawl-admin", "-b", f"127.0.0.1:{single.port}", "topic", "create", "node", "-p", "3").returncode == 0
     with pytest.raises(ConfigError, match="a running node is using"):
         become_first_member(BrokerConfig.of({"log.dirs": str(top)}), 2)
     assert single.stop() == 0
@@ -425,14 +386,14 @@ def test_single_node_becomes_the_first_of_several(cluster: Callable[..., Process
     with pytest.raises(ConfigError, match=f"Set sprawl.table.url=file://{top}/tables"):
         become_first_member(BrokerConfig.of({"log.dirs": str(top)}), 2)
     (top / "server.properties").write_text(f"sprawl.table.url=file://{top}/tables")
-    parent = cluster("--config", str(top / "server.properties"))
-    wait_for_nodes(parent)
-    assert run("sprawl-admin", "-b", f"127.0.0.1:{parent.kafka + 1}", "topic", "describe", "node").returncode == 0
+    parent = start_sprawl("--config", str(top / "server.properties"), nodes=2)
+    parent.wait_ready()
+    assert run("sprawl-admin", "-b", f"127.0.0.1:{parent.port + 1}", "topic", "describe", "node").returncode == 0
     assert parent.stop() == 0, parent.said()
     names = {path.name for path in top.iterdir()}
     assert names == {".lock", "tables", "cluster.secret", "node-1", "node-2", "server.properties"}
-    refused = cluster(nodes=())
-    assert refused.child.wait(START_SECONDS) == 1
+    refused = start_sprawl()
+    assert refused.ended() == 1
     assert "Add --nodes 2" in refused.said()
     for directory, reason in (("node-1", "the cluster has a node 2"), ("node-2", "Add --node-id 2")):
         with pytest.raises(ConfigError, match=reason):

@@ -21,6 +21,7 @@ from sprawl.storage.log import Log
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager, StorageSettings
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests import unguarded
+from tools.harness.waiting import eventually
 
 TOPIC_ID = UUID(int=42)
 SETTINGS = StorageSettings(
@@ -104,13 +105,7 @@ def append(log: Log, count: int = 1, *, size: int = 100, timestamp: int = 1_000,
 
 async def written(log: Log) -> None:
     """Returns once all appended records are durable."""
-    await eventually(lambda: log.durable_offset == log.log_end_offset or log.failed is not None)
-
-
-async def eventually(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(10):
-        while not condition():
-            await asyncio.sleep(0.001)
+    await eventually(lambda: log.durable_offset == log.log_end_offset or log.failed is not None, pause=0.001)
 
 
 async def offsets(log: Log, start: int | None = None, until: int | None = None) -> list[int]:

@@ -19,10 +19,10 @@ from tests.storage.conftest import (
     broken_disk,
     config,
     disk_full,
-    eventually,
     offsets,
     written,
 )
+from tools.harness.waiting import eventually
 from tools.simulated_runtime import NodeDownError, SimulatedNode, Simulation
 
 QUICK = SETTINGS.__class__(1 << 20, 0, 1, 86_400_000)
@@ -45,7 +45,7 @@ async def test_retention_spares_young_records_that_are_only_in_memory(disk: Disk
         log.write_pending()
         append(log, timestamp=young)
         manager.may_tick.set()
-        await eventually(lambda: log.written_offset == 2)
+        await eventually(lambda: log.written_offset == 2, pause=0.001)
         assert await offsets(log) == [0, 1], "a segment with a young record stays whole"
 
 

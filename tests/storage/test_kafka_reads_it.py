@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch, headers
-from tests.kafka_tools import dump_log_segments, needs_kafka
+from tests.kafka_tools import dump_log_segments
 from tests.storage.conftest import Disk, written
 
-pytestmark = needs_kafka
+pytestmark = pytest.mark.needs("java")
 
 
 async def fill(disk: Disk) -> None:

@@ -19,7 +19,8 @@ from sprawl.storage.segment import DamagedError
 from sprawl.storage.syncing import LogSync
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers
-from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, eventually, offsets, written
+from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
+from tools.harness.waiting import eventually
 
 
 async def test_a_clean_restart_keeps_everything(disk: Disk) -> None:
@@ -225,7 +226,7 @@ async def test_a_deleted_log_leaves_no_trace_after_the_delay(disk: Disk) -> None
         await written(log)
         await manager.delete(log)
         assert not (disk.path / "orders-0").exists()
-        await eventually(lambda: not list(disk.path.glob("orders-0*")))
+        await eventually(lambda: not list(disk.path.glob("orders-0*")), pause=0.001)
         again = await manager.open(TOPIC_ID, "orders", 0, config())
         assert again.log_end_offset == 0
 
@@ -240,7 +241,7 @@ async def test_retention_deletes_whole_segments_only(disk: Disk) -> None:
             append(log, size=1_000)
             await written(log)
         manager.may_tick.set()
-        await eventually(lambda: log.log_start_offset > 0)
+        await eventually(lambda: log.log_start_offset > 0, pause=0.001)
         assert log.log_start_offset == log.segments[0].base_offset
         assert 12_000 <= log.size_bytes <= 18_000
         assert await offsets(log) == list(range(log.log_start_offset, 30))
@@ -259,7 +260,7 @@ async def test_deleted_records_leave_the_disk_under_any_cleanup_policy(disk: Dis
             log.start.advance(25)
             logs.append(log)
         manager.may_tick.set()
-        await eventually(lambda: all(log.segments[0].base_offset > 15 for log in logs))
+        await eventually(lambda: all(log.segments[0].base_offset > 15 for log in logs), pause=0.001)
         assert [await offsets(log) for log in logs] == [list(range(25, 30))] * 3
 
 
@@ -397,7 +398,7 @@ async def test_a_start_after_a_kill_reads_only_the_end_of_the_log(
         for n in range(50):
             append(log, size=1_000, producer_id=3, producer_epoch=0, base_sequence=n)
             await written(log)
-            await eventually(lambda: log.written_offset == log.log_end_offset)
+            await eventually(lambda: log.written_offset == log.log_end_offset, pause=0.001)
         killed = disk.crashed()
     counted.clear()
     async with killed.log(internal_segment_bytes="20000", sprawl_durability=durability) as log:

@@ -12,7 +12,8 @@ from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.producers import ProducerStates
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests import unguarded
-from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, eventually, offsets, written
+from tests.storage.conftest import SETTINGS, TOPIC_ID, Disk, append, config, offsets, written
+from tools.harness.waiting import eventually
 
 
 async def fill(log: Log, count: int = 10) -> None:
@@ -137,7 +138,7 @@ async def test_files_of_segments_dropped_by_local_retention_are_deleted(disk: Di
         manager.retention.limit(tiered(6))
         await manager.retention.apply(log, 0)
         assert log.local_start_offset == 6
-        await eventually(lambda: len(list((disk.path / "orders-0").glob("*.log*"))) == len(log.segments))
+        await eventually(lambda: len(list((disk.path / "orders-0").glob("*.log*"))) == len(log.segments), pause=0.001)
 
 
 async def test_idle_tiered_segments_leave_disk_before_local_retention(

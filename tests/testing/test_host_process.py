@@ -5,10 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
-pytestmark = pytest.mark.real_processes
-
 USE_A_CLUSTER = """
 def use_a_cluster():
     from urllib.request import urlopen

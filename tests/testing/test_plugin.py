@@ -131,4 +131,4 @@ def test_the_fixtures_are_told_of(tmp_path: Path) -> None:
         assert name in fixtures
 
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.timeout(110)]
+pytestmark = pytest.mark.timeout(110)

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -18,8 +17,9 @@ from kafka.errors import TopicAuthorizationFailedError
 from typer.testing import CliRunner
 
 from sprawl.server.commands import app
+from tools.harness.waiting import until
 
-pytestmark = [pytest.mark.real_processes, pytest.mark.timeout(300)]
+pytestmark = pytest.mark.timeout(300)
 
 START = [sys.executable, "-m", "sprawl.server.cli", "start", "--temporary"]
 
@@ -33,11 +33,6 @@ def ask(method, url, body=None, **headers):
     except urllib.error.HTTPError as refusal:
         with refusal:
             return refusal.code, refusal.read().decode()
-
-
-def until(condition):
-    while not condition():
-        time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")
@@ -72,7 +67,7 @@ def test_a_lost_leader_is_replaced_and_comes_back(control, action, state):
     assert control("POST", "/topics/orders") == (200, {})
     status, lost = control("POST", f"/topics/orders/1/leader/{action}")
     assert (status, lost["state"]) == (200, state)
-    until(lambda: control("GET", "/topics/orders/1")[1]["leader"] not in (lost["id"], -1))
+    until("a new leader", lambda: control("GET", "/topics/orders/1")[1]["leader"] not in (lost["id"], -1))
     assert control("POST", "/heal") == (200, {})
     assert states(control) == ["running"] * 3
     assert sorted(control("GET", "/topics/orders/1")[1]["in_sync"]) == [1, 2, 3]
@@ -147,7 +142,7 @@ def test_nothing_is_left_after_a_sigkill(killed):
         assert Path(addresses["directory"]).exists()
         os.kill(parent.pid if killed == "parent" else addresses["pid"], signal.SIGKILL)
         assert parent.stdout.read() == b"", "the pipe closes when both have ended"
-    until(lambda: not Path(addresses["directory"]).exists())
+    until("the directory is gone", lambda: not Path(addresses["directory"]).exists())
 
 
 @pytest.mark.parametrize("flags", [["--data-dir", "data"], ["--http", ""], ["--nodes", "auto"], ["--nodes", "0"]])

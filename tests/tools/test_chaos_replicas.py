@@ -65,7 +65,7 @@ def test_a_flip_changes_one_bit_of_a_closed_segment(tmp_path: Path) -> None:
     network = Loopback([1], 1)
     try:
         node = ChaosNode(tmp_path, 1, network, disk_mb=0)
-        partition = replica(node.data, [batch(0, bytes(2000))], [A])
+        partition = replica(node.data_directory, [batch(0, bytes(2000))], [A])
         flip = node.flip(random.Random(1), "orders")
     finally:
         network.close()
@@ -98,7 +98,7 @@ def test_without_a_closed_segment_nothing_is_flipped(tmp_path: Path) -> None:
     network = Loopback([1], 1)
     try:
         node = ChaosNode(tmp_path, 1, network, disk_mb=0)
-        replica(node.data, [batch(0, bytes(2000))])
+        replica(node.data_directory, [batch(0, bytes(2000))])
         assert node.flip(random.Random(1), "orders") is None
     finally:
         network.close()

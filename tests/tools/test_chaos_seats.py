@@ -29,7 +29,6 @@ _SILENT = [sys.executable, "-c", "import sys; print('{}', flush=True); sys.stdin
 
 
 pytestmark = [
-    pytest.mark.real_processes,
     pytest.mark.skipif(sys.platform != "linux", reason="threads are looked at in Linux's /proc"),
 ]
 

@@ -80,10 +80,8 @@ def test_an_obstacle_is_named_and_is_no_failure(variable, value, reason, monkeyp
     assert reason in printed.err
 
 
-@pytest.mark.real_processes
+@pytest.mark.needs("compiler")
 def test_no_edit_is_hidden_by_an_earlier_build(tmp_path):
-    if reason := compiled.obstacle():
-        pytest.skip(reason)
     for folder in ("sprawl", "protocol/sprawl_protocol"):
         (tmp_path / folder).mkdir(parents=True)
         (tmp_path / folder / "__init__.py").touch()

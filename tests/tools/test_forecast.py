@@ -21,7 +21,7 @@ from sprawl.intelligence.forecast.learning import TrainingTrace
 from tools.forecast import hotspots, rolling, scores, synthetic, traces
 from tools.forecast.__main__ import app
 from tools.forecast.groups import groups, thinned
-from tools.forecast.replay import NOW, ReplayOutcome, ReplaySource, cluster_for, run, traffic
+from tools.forecast.replay import NOW, ReplaySource, ReplayTraffic, cluster_for, run, traffic
 from tools.forecast.rolling import Effort, roll
 from tools.forecast.traces import TraceFamily
 
@@ -235,18 +235,22 @@ def a_source(steps: int = 6 * 288) -> ReplaySource:
     return ReplaySource(GRID, np.zeros(12, dtype=np.int64), load, load.max(axis=1), {"right": (ahead, ahead)})
 
 
-def replayed(forecast: str | None) -> ReplayOutcome:
-    rng = np.random.default_rng(2)
-    load = traffic([a_source()], rng, 2)
-    assert load is not None
-    return run(load, cluster_for(load.load, rng), forecast, PolicySettings())
+@pytest.mark.parametrize("seed", range(3))
+def test_a_forecast_makes_the_replay_move_before_a_rise_and_none_makes_it_move_afterwards(seed: int) -> None:
+    rise = 3 * GRID.hour
+    load = np.ones((48, 4 * GRID.hour))
+    cluster = cluster_for(load, np.random.default_rng(seed), full=0.5)
+    load[cluster.leader == 0, rise:] = 5
+    ahead = np.stack([np.hstack([load[:, horizon:], load[:, -horizon:]]) for horizon in GRID.horizons])
+    rising = ReplayTraffic(load, {"right": (ahead, ahead)}, GRID)
 
+    def steps_with_moves(forecast: str | None) -> list[int]:
+        return [step for step, _ in run(rising, cluster, forecast, PolicySettings()).log]
 
-def test_balancer_with_right_forecast_has_less_overload_than_reactive_one() -> None:
-    nobody, reactive, foreseeing = (replayed(name) for name in (None, NOW, "right"))
-    assert foreseeing.overload.sum() < reactive.overload.sum() < nobody.overload.sum()
-    assert foreseeing.log
-    assert foreseeing.log == replayed("right").log, "a replay is the same every time"
+    unbalanced = run(rising, cluster, None, PolicySettings())
+    assert unbalanced.overload.tolist() == [0] * rise + [1] * GRID.hour, "the rise overloads one node"
+    assert rise - GRID.horizons[-1] <= steps_with_moves("right")[0] < rise <= steps_with_moves(NOW)[0]
+    assert steps_with_moves("right") == steps_with_moves("right"), "a replay is the same every time"
 
 
 def test_too_short_traffic_source_is_not_replayed() -> None:

@@ -1,4 +1,4 @@
-"""MinIO is built while the packages of `make test` are being installed."""
+"""`make minio` installs no packages."""
 
 from __future__ import annotations
 

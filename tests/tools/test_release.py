@@ -44,7 +44,7 @@ def test_checksums_have_the_format_of_sha256sum(tmp_path):
     assert (tmp_path / "SHA256SUMS").read_text() == f"{hashlib.sha256(b'wheel').hexdigest()}  a.whl\n"
 
 
-@pytest.mark.skipif(not (TOP / ".git").exists(), reason="a result names its commit")
+@pytest.mark.needs("history")
 def test_a_failed_trial_replaces_its_last_success(tmp_path):
     results = tmp_path / "trials.json"
     results.write_text("{}")

@@ -28,6 +28,7 @@ def test_a_field_that_differs_from_its_schema_is_named(
     assert [difference.what for difference in differences({NAME: declared()[NAME]}, read(tmp_path))][:1] == differing
 
 
+@pytest.mark.needs("java")
 @pytest.mark.skipif(not JAR.exists(), reason="needs Kafka 4.4.0: make kafka")
 def test_versions_types_and_tags_of_all_fields_are_those_of_kafka(tmp_path: Path) -> None:
     with ZipFile(JAR) as archive:

@@ -8,11 +8,9 @@ from contextlib import closing
 
 import pytest
 
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.sprawl_server import SprawlServer
 from tools.schema_evolution import FORMATS, is_same
 from tools.sql_answers import ComparedKind, ComparedNode, kinds
-
-pytestmark = pytest.mark.real_processes
 
 
 @pytest.fixture(scope="module")

@@ -27,10 +27,10 @@ from confluent_kafka.cimpl import NewTopic
 
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic
-from tools.bench.server import cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
 from tools.earlier_version import earlier_version
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.server import cpu_seconds, family
+from tools.harness.sprawl_server import SprawlServer
 
 _PARTITIONS: Final = 24
 _RECORD_BYTES: Final = 1000
@@ -48,7 +48,7 @@ class RelayPair:
         secret = self.leader.data_directory / "cluster.secret"
         self.entry.options = ["--seeds", self.leader.bootstrap, "--secret-file", str(secret)]
         for node in (self.leader, self.entry):
-            any_port = free_port()
+            any_port = leased_port()
             node.options += ["--listeners", f"PLAINTEXT://{node.bootstrap},ANY://127.0.0.1:{any_port}"]
             node.settings["listener.security.protocol.map"] = "PLAINTEXT:PLAINTEXT,ANY:PLAINTEXT"
             node.settings["listener.name.any.sprawl.routing"] = "any"

@@ -25,9 +25,9 @@ from urllib.parse import urlsplit
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.tier import CPU, metrics, percentile, store
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 
 TOPIC, PARTITIONS = "measured", 6
 _SAME_BURST = 0.02
@@ -38,7 +38,7 @@ _HANGS: Final = 2.0
 @contextmanager
 def delayed(endpoint: str, seconds: float, hang: int) -> Iterator[str]:
     """Forwards a port to the endpoint. Requests are late, and answers are not."""
-    target, port, loop, bursts = urlsplit(endpoint), free_port(), asyncio.new_event_loop(), count(1)
+    target, port, loop, bursts = urlsplit(endpoint), leased_port(), asyncio.new_event_loop(), count(1)
 
     async def pipe(source: asyncio.StreamReader, sink: asyncio.StreamWriter, delay: float) -> None:
         last = 0.0

@@ -26,9 +26,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tools.bench.server import Server, UnavailableError
 from tools.built_once import built_once
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.server import Server, UnavailableError
 
 CACHE = Path(__file__).resolve().parents[2] / ".cache" / "kafka"
 NEWEST = "[4.0.0,4.9999]"
@@ -183,7 +183,7 @@ class KafkaServer(Server):
     ) -> None:
         super().__init__(directory, port)
         self.dist = dist
-        self.controller_port = free_port()
+        self.controller_port = leased_port()
         self.heap = heap
         self.options = dist.short_lived if short_lived else JVM_OPTIONS
         self.settings = {**self._defaults(), **(settings or {})}

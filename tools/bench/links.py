@@ -28,10 +28,11 @@ from confluent_kafka import OFFSET_END, Consumer, KafkaError, KafkaException, Me
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from tools.bench.kafka_dist import JVM_OPTIONS, KafkaDist, KafkaServer, obtain, obtain_mirror_maker
-from tools.bench.server import Server, call, cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.tier import percentile
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.server import Server, call, cpu_seconds, family
+from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
+from tools.harness.waiting import until
 
 PARTITIONS, SIZE = 10, 1000
 _BYTES: Final = "org.apache.kafka.connect.converters.ByteArrayConverter"
@@ -44,7 +45,7 @@ class MirrorMaker(Server):
     """A worker of Kafka Connect. It runs for all rounds, so that its code is compiled after the first one."""
 
     def __init__(self, dist: KafkaDist, directory: Path, target: KafkaServer) -> None:
-        super().__init__(directory, free_port())
+        super().__init__(directory, leased_port())
         self._dist, self.target = dist, target
 
     def command(self) -> list[str]:
@@ -111,14 +112,6 @@ def create(source: Server, topics: Sequence[NewTopic]) -> None:
             made.result()
 
 
-def until(done: Callable[[], object], pause: float = 0.1) -> None:
-    end = time.monotonic() + _PATIENCE
-    while not done():
-        if time.monotonic() > end:
-            raise TimeoutError(f"the copy is not complete after {_PATIENCE:g} s")
-        time.sleep(pause)
-
-
 def has_records(admin: AdminClient, topic: str, least: int) -> bool:
     if topic not in admin.list_topics(timeout=60).topics:
         return False
@@ -155,7 +148,7 @@ def measure_copy(given: argparse.Namespace, source: KafkaServer, copiers: Sequen
             admin, processes = AdminClient({"bootstrap.servers": each.target.bootstrap}), family(*each.pids)
             began, cpu = time.monotonic(), cpu_seconds(processes)
             with each.copying(source, topic) as copy:
-                until(partial(has_records, admin, copy, records))
+                until("the copy", partial(has_records, admin, copy, records), _PATIENCE, pause=0.1)
                 rounds[each.name].append((time.monotonic() - began, cpu_seconds(processes) - cpu))
             delete(admin, copy)
         for name, (_, *warm) in rounds.items():
@@ -173,7 +166,12 @@ def measure_lag(given: argparse.Namespace, source: KafkaServer, copiers: Sequenc
         create(source, [NewTopic(topic, PARTITIONS, 1, config={"message.timestamp.type": "LogAppendTime"})])
         produce(source, topic, 1000, {})
         with each.copying(source, topic) as copy, ThreadPoolExecutor() as threads:
-            until(partial(has_records, AdminClient({"bootstrap.servers": each.target.bootstrap}), copy, 1000))
+            until(
+                "the copy",
+                partial(has_records, AdminClient({"bootstrap.servers": each.target.bootstrap}), copy, 1000),
+                _PATIENCE,
+                pause=0.1,
+            )
             consumer = Consumer({"bootstrap.servers": each.target.bootstrap, "group.id": topic})
             consumer.assign([TopicPartition(copy, index, OFFSET_END) for index in range(PARTITIONS)])
             processes = family(*each.pids)
@@ -198,7 +196,7 @@ def measure_idle(given: argparse.Namespace, source: KafkaServer, node: SprawlSer
 
     create(source, [NewTopic(f"idle{number}", 1, 1) for number in range(given.mirrors)])
     with linked(node, source, "idle.*"):
-        until(has_all, 5)
+        until("the copy", has_all, _PATIENCE, pause=5)
         time.sleep(60)  # the new logs get their first checkpoint
         processes = family(node.pid)
         cpu = cpu_seconds(processes)
@@ -225,7 +223,12 @@ def measure_promotions(given: argparse.Namespace, source: KafkaServer, nodes: Sp
     create(source, [NewTopic("moved", PARTITIONS, 1)])
     with linked(nodes, source, "moved", "forward"), ThreadPoolExecutor(10) as threads, ExitStack() as stack:
         stack.callback(over.set)
-        until(partial(has_records, AdminClient({"bootstrap.servers": nodes.bootstrap}), "moved", 0))
+        until(
+            "the copy",
+            partial(has_records, AdminClient({"bootstrap.servers": nodes.bootstrap}), "moved", 0),
+            _PATIENCE,
+            pause=0.1,
+        )
         for _ in range(10):
             threads.submit(write)
         time.sleep(3)
@@ -260,7 +263,7 @@ def main() -> None:
         source = KafkaServer(dist, directory / "source", settings={"log.index.size.max.bytes": "1048576"})
         stack.callback(source.kill)  # thousands of partitions would take long to close
         source.start()
-        node = stack.enter_context(SprawlServer(directory / "sprawl", settings=settings))
+        node = stack.enter_context(SprawlServer(directory / "sprawl", settings=NO_UNDELETE | settings))
         with ExitStack() as rivals:
             copiers = [MeasuredCopier("Sprawl", node, [node.pid], partial(linked, node))]
             if {"copy", "lag"} & set(given.parts) and not given.alone:

@@ -26,8 +26,8 @@ import psutil
 import typer
 from confluent_kafka import Producer
 
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.tier import percentile
+from tools.harness.sprawl_server import SprawlServer
 
 _ADMIN: Final = str(Path(sys.executable).with_name("sprawl-admin"))
 _QUERY: Final = "SELECT customer.city, count(*), sum(amount) FROM {} GROUP BY 1"

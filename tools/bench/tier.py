@@ -37,9 +37,9 @@ import psutil
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tools.bench.server import cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.versus_kafka.loads import SingleProducer
+from tools.harness.server import cpu_seconds, family
+from tools.harness.sprawl_server import SprawlServer
 
 MIB = 1024 * 1024
 RECORD = 20_000

@@ -70,7 +70,7 @@ class ChaosCluster:
     def start(self) -> None:
         first, *others = self.nodes
         self.cluster_id = first.format()
-        shutil.copy(first.data / "cluster.secret", self.secret)
+        shutil.copy(first.data_directory / "cluster.secret", self.secret)
         for node in others:
             node.format(self.cluster_id, self.secret)
         for node in self.nodes:
@@ -122,5 +122,7 @@ class ChaosCluster:
     def keep_disks(self) -> None:
         """Copies what the nodes have on disks that will be gone to beside their logs."""
         for node in self.nodes:
-            if node.data.exists():
-                shutil.copytree(node.data, node.directory / "data", dirs_exist_ok=True, ignore_dangling_symlinks=True)
+            if node.data_directory.exists():
+                shutil.copytree(
+                    node.data_directory, node.directory / "data", dirs_exist_ok=True, ignore_dangling_symlinks=True
+                )

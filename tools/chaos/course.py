@@ -234,7 +234,7 @@ class Run:
         self.outcome.fired, self.outcome.skipped = self.nemesis.fired, self.nemesis.skipped
         self.outcome.problems += self.cluster.died
         self.outcome.counts = self.outcome.counts or self.counts
-        compared = compare([node.data for node in self.cluster.nodes], TOPIC, self.nemesis.flips)
+        compared = compare([node.data_directory for node in self.cluster.nodes], TOPIC, self.nemesis.flips)
         self.outcome.unread_flips = compared.unread
         judged = judge(read_journals(self.journals))
         for wrong in [*compared.problems, *judged.problems]:

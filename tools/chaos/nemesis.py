@@ -259,14 +259,14 @@ class ChaosNemesis:
             self._timeline.note("nothing to flip", node=node.number)
             return
         self.flips.append(flip)
-        where = flip.segment.relative_to(node.data)
+        where = flip.segment.relative_to(node.data_directory)
         self._timeline.note("flipped", node=node.number, segment=where, at=flip.at, bit=flip.bit)
 
     def _wait_whole(self, struck: ChaosNode) -> bool:
         """Returns True if the cluster can bear the loss of this node's data."""
         end = time.monotonic() + _WHOLE_SECONDS
         while time.monotonic() < end and not self._resting.is_set():
-            latent = any(flip.there for flip in self.flips if not flip.segment.is_relative_to(struck.data))
+            latent = any(flip.there for flip in self.flips if not flip.segment.is_relative_to(struck.data_directory))
             if not latent and self._whole():
                 return True
             self._resting.wait(1.0)

@@ -5,23 +5,20 @@ Every act is synchronous and short, but for `stop`, which waits. Raises `NodeErr
 
 from __future__ import annotations
 
-import http.client
-import os
 import random
 import re
 import shutil
 import signal
 import subprocess
 import sys
-from contextlib import closing, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from tools.chaos.network import ChaosNetwork
 from tools.chaos.replicas import Flip
+from tools.harness.sprawl_server import SPRAWL, SprawlServer, is_ready
 
-SPRAWL = Path(sys.executable).with_name("sprawl")
 ADMIN = Path(sys.executable).with_name("sprawl-admin")
-_STOP_SECONDS = 60.0
 _PIECE = 1 << 20
 
 
@@ -29,35 +26,33 @@ class NodeError(Exception):
     """A node ended by itself, or not when it was told to."""
 
 
-class ChaosNode:
+class ChaosNode(SprawlServer):
+    own_session = True
+
     def __init__(self, directory: Path, number: int, network: ChaosNetwork, *, disk_mb: int) -> None:
         """`disk_mb`: the size of the node's disk; 0 if it cannot have one of its own."""
+        super().__init__(directory, options=["--insecure"])
         self.number = number
-        self.directory = directory
         self.disk = directory / "disk"
-        self.log_path = directory / "node.log"
         self.full = False
         self.frozen = False
         self._network = network
-        self._process: subprocess.Popen[bytes] | None = None
-        self._settings: dict[str, str] = {}
-        self._environment: dict[str, str] = {}
         self.disk.mkdir(parents=True)
         if disk_mb:
             mount = ["mount", "-t", "tmpfs", "-o", f"size={disk_mb}m", f"chaos-{number}", str(self.disk)]
             subprocess.run(mount, check=True)
 
     @property
-    def data(self) -> Path:
+    def data_directory(self) -> Path:
         return self.disk / "data"
 
     @property
-    def running(self) -> bool:
-        return self._process is not None and self._process.poll() is None
+    def log_path(self) -> Path:
+        return self.directory / "node.log"
 
     def ended_by_itself(self) -> int | None:
         """Returns the exit code of a process that ended unexpectedly."""
-        return None if self._process is None else self._process.poll()
+        return None if self.process is None else self.process.poll()
 
     @property
     def bootstrap(self) -> str:
@@ -65,11 +60,11 @@ class ChaosNode:
         return f"{host}:{port}"
 
     def configure(self, settings: dict[str, str], environment: dict[str, str] | None = None) -> None:
-        self._settings, self._environment = settings, environment or {}
+        self.settings, self.environment = settings, environment or {}
 
     def format(self, cluster_id: str = "", secret: Path | None = None) -> str:
         """The cluster's id."""
-        arguments = ["format", "-d", str(self.data), "--node-id", str(self.number)]
+        arguments = ["format", "-d", str(self.data_directory), "--node-id", str(self.number)]
         if cluster_id:
             arguments += ["--cluster-id", cluster_id, "--secret-file", str(secret)]
         done = subprocess.run([str(SPRAWL), *arguments], capture_output=True, text=True, check=False, timeout=60)
@@ -77,75 +72,58 @@ class ChaosNode:
             raise NodeError(f"sprawl format for node {self.number}: {done.stdout}{done.stderr}")
         return str(re.findall(r"cluster (\S+),", done.stdout)[0])
 
-    def start(self) -> None:
-        (host, port), (http_host, http_port) = self._network.listener(self.number), self._network.http(self.number)
-        command = [*self._network.command(self.number), str(SPRAWL), "start", "-d", str(self.data), "--insecure"]
-        command += ["--listeners", f"PLAINTEXT://{host}:{port}", "--http", f"{http_host}:{http_port}"]
-        command += ["--set", f"advertised.listeners=PLAINTEXT://{self.bootstrap}"]
-        for name, value in self._settings.items():
-            command += ["--set", f"{name}={value}"]
-        with self.log_path.open("ab") as log:
-            self._process = subprocess.Popen(
-                command,
-                stdout=log,
-                stderr=log,
-                stdin=subprocess.DEVNULL,
-                start_new_session=True,
-                env={**os.environ, **self._environment},
-            )
-        self._network.started(self.number, self._process.pid)
+    def command(self) -> list[str]:
+        return [*self._network.command(self.number), *super().command()]
+
+    def address_options(self) -> list[str]:
+        host, port = self._network.listener(self.number)
+        http_host, http_port = self._network.http(self.number)
+        options = ["--listeners", f"PLAINTEXT://{host}:{port}", "--http", f"{http_host}:{http_port}"]
+        return [*options, "--set", f"advertised.listeners=PLAINTEXT://{self.bootstrap}"]
+
+    def start(self, *, wait: bool = False) -> None:
+        super().start(wait=wait)
+        self._network.started(self.number, self.pid)
         self.frozen = False
 
     def ready(self) -> bool:
         host, port = self._network.http(self.number)
-        connection = http.client.HTTPConnection(host, port, timeout=2)
-        with closing(connection), suppress(OSError, http.client.HTTPException):
-            connection.request("GET", "/readyz")
-            return connection.getresponse().status == 200
-        return False
+        return is_ready(port, host)
 
     def kill(self) -> None:
-        if self._process is not None:
-            self._process.kill()
-            self._process.wait()
-            self._process = None
-            self.frozen = False
+        super().kill()
+        self.frozen = False
 
-    def stop(self) -> None:
-        """Asks it to end, and waits for that; the exit code has to be 0. One that was only about to start may simply
-        end."""
-        if self._process is None:
-            return
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> int | None:
+        """Raises `NodeError` unless the exit code is 0. A node that was only about to start may end by the signal."""
+        if self.process is None:
+            return None
         self.thaw()
         served = self.ready()
-        self._process.terminate()
-        try:
-            code = self._process.wait(_STOP_SECONDS)
-        except subprocess.TimeoutExpired:
-            self.kill()
-            raise NodeError(f"node {self.number} did not stop within {_STOP_SECONDS:.0f} s") from None
-        self._process = None
-        if code and (served or code != -signal.SIGTERM):
+        code = super().stop(number)
+        if code is None:
+            raise NodeError(f"node {self.number} did not stop in time")
+        if code and (served or code != -number):
             raise NodeError(f"node {self.number} was told to stop and ended with {code}")
+        return code
 
     def freeze(self) -> None:
-        self._signal(signal.SIGSTOP)
+        super().freeze()
         self.frozen = True
 
     def thaw(self) -> None:
-        if self.frozen:
-            self._signal(signal.SIGCONT)
+        super().thaw()
         self.frozen = False
-
-    def _signal(self, number: signal.Signals) -> None:
-        if self._process is not None and self._process.poll() is None:
-            os.kill(self._process.pid, number)
 
     # -- its disk ---------------------------------------------------------------------------------------------
 
     def lose_partitions(self) -> int:
         """Deletes the directories of all topics but the cluster's own. Returns their number."""
-        lost = [each.parent for each in self.data.glob("*/partition.metadata") if not each.parent.name.startswith("__")]
+        lost = [
+            each.parent
+            for each in self.data_directory.glob("*/partition.metadata")
+            if not each.parent.name.startswith("__")
+        ]
         for directory in lost:
             shutil.rmtree(directory)
         return len(lost)
@@ -169,13 +147,13 @@ class ChaosNode:
     def wipe(self) -> None:
         """The disk is lost, with all that was on it."""
         assert not self.running
-        shutil.rmtree(self.data)
+        shutil.rmtree(self.data_directory)
 
     def flip(self, rng: random.Random, topic: str) -> Flip | None:
         """Flips a bit of a closed segment of this topic; None if there is no such segment yet."""
         assert not self.running
         closed: list[Path] = []
-        for partition in sorted(self.data.rglob(f"{topic}-*")):
+        for partition in sorted(self.data_directory.rglob(f"{topic}-*")):
             if partition.is_dir():
                 closed += sorted(partition.glob("*.log"))[:-1]
         closed = [each for each in closed if each.stat().st_size > 1024]

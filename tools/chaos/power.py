@@ -130,7 +130,7 @@ class PowerTrial:
 
 def _write_back_some(node: ChaosNode, rng: random.Random) -> None:
     """Sends the dirty pages of some files to the disk without a flush, as the kernel does when memory is short."""
-    for path in [*node.data.glob("*/*.log"), *node.data.glob("*/*.wal")]:
+    for path in [*node.data_directory.glob("*/*.log"), *node.data_directory.glob("*/*.wal")]:
         if rng.random() < 0.3:
             with suppress(FileNotFoundError), path.open("rb") as file:
                 os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

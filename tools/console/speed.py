@@ -16,9 +16,9 @@ from typing import Final
 
 import psutil
 
-from tools.bench.server import cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
 from tools.console.browser import Browser, browser
+from tools.harness.server import cpu_seconds, family
+from tools.harness.sprawl_server import SprawlServer
 from tools.screen_speed import ROUNDS, fill
 
 VIEWS: Final = (

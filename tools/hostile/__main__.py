@@ -20,12 +20,12 @@ import typer
 from rich.console import Console
 from rich.table import Table
 
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 from tools.hostile import requests
 from tools.hostile.attacks import Attack, under_attack
 from tools.hostile.honest_client import HonestClient
 from tools.hostile.measures import HostileLimits, Measure, p99
-from tools.ports import free_port
 
 _PAUSE_SECONDS: Final = 0.002
 _WARM_SECONDS: Final = 1.0
@@ -72,7 +72,7 @@ def main(
 
 @contextmanager
 def _broker(extra: dict[str, str]) -> Iterator[SprawlServer]:
-    port = free_port()
+    port = leased_port()
     settings = {
         "listeners": f"SASL_PLAINTEXT://{requests.HOST}:{port}",
         "sasl.enabled.mechanisms": "PLAIN",

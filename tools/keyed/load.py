@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.kafka_dist import KafkaDist
-from tools.bench.server import cpu_seconds, family
+from tools.harness.server import cpu_seconds, family
 
 JAVA: Final = "Java"
 LIBRDKAFKA: Final = "librdkafka"

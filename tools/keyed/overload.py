@@ -29,9 +29,9 @@ from typing import Final
 import psutil
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
-from tools.bench.server import call, family, memory_bytes
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.versus_kafka.contenders import Contender
+from tools.harness.server import call, family, memory_bytes
+from tools.harness.sprawl_server import SprawlServer
 from tools.keyed.librdkafka import end_offsets
 
 _PARTITIONS: Final = 100

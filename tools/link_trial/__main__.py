@@ -22,7 +22,7 @@ from typing import Final
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from tools.bench.kafka_dist import obtain
-from tools.bench.server import call
+from tools.harness.server import call
 from tools.link_trial.clients import LIBRARIES, ClientProcess, TrialError
 from tools.link_trial.course import LINK, PARTITIONS, TrialStage, TrialTeam, until
 from tools.link_trial.sides import NODES, NodeKiller, bootstrap_of, kafka_nodes, say, sprawl_nodes, start_all

@@ -17,10 +17,10 @@ from typing import Final, Protocol
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, Producer, TopicPartition
 
 from tools.bench.kafka_dist import KafkaDist, obtain_streams
-from tools.bench.server import call
+from tools.harness.ports import leased_port
+from tools.harness.server import call
 from tools.link_trial.clients import TrialError
 from tools.link_trial.course import until
-from tools.ports import free_port
 
 PARTITIONS: Final = 3
 _RECORDS: Final = 600
@@ -172,7 +172,7 @@ class ConnectWorker:
         self._has_connector = False
 
     def work(self, bootstrap: str) -> None:
-        port = free_port()
+        port = leased_port()
         goal = len(self._numbers(bootstrap)) + 100
         worker = "org.apache.kafka.connect.cli.ConnectDistributed"
         with self._java.running(self.name, worker, str(self._settings_file(bootstrap, port))):

@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Final
 
-from tools.bench.server import call
+from tools.harness.server import call
 from tools.link_trial.clients import LIBRARIES, ClientProcess, TrialClient, TrialError
 from tools.link_trial.sides import say
 

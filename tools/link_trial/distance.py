@@ -27,12 +27,12 @@ from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, TopicPartiti
 from confluent_kafka.admin import AdminClient, NewTopic, OffsetSpec
 
 from tools.bench.kafka_dist import KafkaDist, KafkaServer, obtain
-from tools.bench.server import call, cpu_seconds, family
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.ports import leased_port
+from tools.harness.server import call, cpu_seconds, family
+from tools.harness.sprawl_server import SprawlServer
 from tools.link_trial.clients import TrialError
 from tools.link_trial.course import LINK, until
 from tools.link_trial.sides import say
-from tools.ports import free_port
 
 _CASES: Final = ("librdkafka,1,12,10000", "java,1,12,10000", "librdkafka,4,1,1000", "java,4,1,1000")
 _LONGEST_MEDIAN_MS: Final = 150
@@ -77,7 +77,7 @@ class DistanceTrial:
         self._stack = stack
         self._seconds = seconds
         kafka = KafkaServer(dist, directory / "kafka", heap="512M", short_lived=True)
-        near_port, proxied_port, proxy_port = kafka.port, free_port(), free_port()
+        near_port, proxied_port, proxy_port = kafka.port, leased_port(), leased_port()
         kafka.settings["listeners"] += f",FAR://127.0.0.1:{proxied_port}"
         kafka.settings |= {
             "advertised.listeners": f"PLAINTEXT://127.0.0.1:{near_port},FAR://127.0.0.1:{proxy_port}",

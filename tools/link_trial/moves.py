@@ -23,8 +23,8 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from sprawl.operations.errors import UNHEALTHY
 from tools.bench.kafka_dist import KafkaServer, obtain
-from tools.bench.server import Server
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.server import Server
+from tools.harness.sprawl_server import SprawlServer
 from tools.link_trial.applications import (
     PARTITIONS,
     AssigningReader,

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.kafka_dist import KafkaDist, KafkaServer
-from tools.bench.server import Server
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.server import Server
+from tools.harness.sprawl_server import SprawlServer
 
 NODES: Final = 3
 _BOTH: Final = {

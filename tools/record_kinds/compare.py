@@ -24,8 +24,8 @@ import duckdb
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tools.bench.sprawl_server import SprawlServer
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SprawlServer
 from tools.record_kinds.kinds import KINDS, KindOfRecord
 
 
@@ -100,7 +100,7 @@ def main() -> None:
     parser.add_argument("--records", type=int, default=100_000, help="of each kind")
     parser.add_argument("--kind", action="append", choices=[each.name for each in KINDS], help="default: all")
     wanted = parser.parse_args()
-    registry, failed = f"127.0.0.1:{free_port()}", 0
+    registry, failed = f"127.0.0.1:{leased_port()}", 0
     with (
         tempfile.TemporaryDirectory() as directory,
         SprawlServer(Path(directory) / "node", settings={"sprawl.schema.registry.listener": registry}) as node,

@@ -149,7 +149,7 @@ def main(
         while _coordinator(nodes) == former:
             time.sleep(1)
         print(f"{time.monotonic() - began:3.0f} s: the coordinator has changed", flush=True)
-        nodes.machines[former].start()
+        nodes.machines[former].start(wait=False)
         get = partial(nodes.get, former - 1)
         while not expected <= named.keys() and (seconds := time.monotonic() - began) <= _LIMIT:
             for subject, kind, message in _warnings(get, clients):

@@ -30,7 +30,7 @@ from tools.bench.capacity.layouts import TOPIC, ClusterLayout, NodesEstimate, Ru
 from tools.bench.capacity.quotas import SMALLEST_QUOTA, CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
-from tools.bench.server import cpu_seconds
+from tools.harness.server import cpu_seconds
 from tools.keyed.load import KeyedClients, KeyedLoad, KeyedResult
 
 _LINGER_MS: Final = 5

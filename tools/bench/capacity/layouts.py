@@ -15,10 +15,10 @@ import psutil
 from confluent_kafka.cimpl import NewTopic
 
 from tools.bench.kafka_dist import KafkaDist
-from tools.bench.server import call, family
-from tools.bench.sprawl_server import SprawlServer, is_ready
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
+from tools.harness.server import call, family
+from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer, is_ready
 
 TOPIC: Final = "capacity"
 _SYNTAX: Final = re.compile(r"(alone|[1-9])(?::(any|kafka))?")
@@ -76,24 +76,13 @@ class NodesEstimate:
 
 class _PretendedMachine(SprawlServer):
     def __init__(self, directory: Path, settings: Mapping[str, str], nodes: int) -> None:
-        super().__init__(directory, settings={**settings, "sprawl.host": directory.name}, nodes=nodes)
+        super().__init__(directory, settings={**NO_UNDELETE, **settings, "sprawl.host": directory.name}, nodes=nodes)
         self.ports = range(self.port, self.port + nodes)
         self.http_ports = range(self.http_port, self.http_port + nodes)
-        self.arguments: list[str] = []
-
-    def command(self) -> list[str]:
-        return [*super().command(), *self.arguments]
 
     def nodes(self) -> list[psutil.Process]:
         """Returns the processes that serve clients, without the supervisor and the workers."""
         return [process for process in family(self.pid) if self._listens(process)]
-
-    def kill(self) -> None:
-        processes = family(self.pid) if self.process is not None and self.process.poll() is None else []
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                process.kill()
-        super().kill()
 
     def _listens(self, process: psutil.Process) -> bool:
         with suppress(psutil.NoSuchProcess):
@@ -143,9 +132,9 @@ def _start_sprawl(
     machines: list[_PretendedMachine] = []
     for number in range(layout.machines):
         machine = _PretendedMachine(directory / f"machine-{number + 1}", {**routing, **settings}, layout.cores)
-        machine.arguments += ["--node-id", str(1 + 100 * number), "--secret-file", str(secret)]
+        machine.options += ["--node-id", str(1 + 100 * number), "--secret-file", str(secret)]
         if machines:
-            machine.arguments += ["--seeds", machines[0].bootstrap]
+            machine.options += ["--seeds", machines[0].bootstrap]
         stack.callback(machine.kill)
         machine.start()
         machines.append(machine)

@@ -13,8 +13,8 @@ from typing import Final
 
 import psutil
 
-from tools.bench.server import family
-from tools.bench.sprawl_server import SprawlServer
+from tools.harness.server import family
+from tools.harness.sprawl_server import SprawlServer
 
 _PROBE: Final = Path(__file__).with_name("probe")
 
@@ -53,7 +53,7 @@ class MeteredNodes(SprawlServer):
             for connection in process.net_connections()
             if connection.status == psutil.CONN_LISTEN
         }
-        self._node_pids = [listening[self.port + number] for number in range(self._nodes)]
+        self._node_pids = [listening[self.port + number] for number in range(self.node_count)]
 
     def cpu_seconds(self) -> list[float]:
         """Returns the CPU time of each node with all its threads, exact to the nanosecond."""

@@ -10,13 +10,14 @@ import random
 import socket
 import struct
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Any, Final
 
 from sprawl_protocol import messages as m
 from sprawl_protocol.message import Request
 from sprawl_protocol.records import Record, build_batch, headers
+from tools.harness.waiting import until
 
 PARTITIONS: Final = 100
 _CLIENTS: Final = 4
@@ -96,10 +97,12 @@ class LockstepTraffic:
         topics = [m.MetadataRequestTopic(name=_TOPIC)]
         self._topic_id = self._admin.ask(12, m.MetadataRequest(topics=topics)).topics[0].topic_id
         for producer in self._producers:
-            _wait_for("a producer id", lambda producer=producer: self._get_producer_id(producer))
+            until(
+                "a producer id", lambda producer=producer: self._get_producer_id(producer), _PATIENCE_SECONDS, pause=0.1
+            )
         if shape.commits:
             self._admin.ask(4, m.FindCoordinatorRequest(coordinator_keys=[_TOPIC]))
-            _wait_for("the group coordinator", lambda: self._commit([0]))
+            until("the group coordinator", lambda: self._commit([0]), _PATIENCE_SECONDS, pause=0.1)
         for number, consumer in enumerate(self._consumers):
             if shape.fetch_sessions:
                 consumer.session_epoch = 0
@@ -131,7 +134,7 @@ class LockstepTraffic:
 
         # Through one address, only Java's clients are told of all brokers.
         self._admin.ask(3, m.ApiVersionsRequest(client_software_name="apache-kafka-java", client_software_version="4"))
-        _wait_for("all nodes", lambda: len(brokers()) == self._shape.replicas)
+        until("all nodes", lambda: len(brokers()) == self._shape.replicas, _PATIENCE_SECONDS, pause=0.1)
         replicas = sorted(broker.broker_id for broker in brokers())  # the first node has the least id
         places = [m.CreatableReplicaAssignment(partition_index=p, broker_ids=replicas) for p in range(PARTITIONS)]
         topic = m.CreatableTopic(name=_TOPIC, num_partitions=-1, replication_factor=-1, assignments=places)
@@ -139,7 +142,12 @@ class LockstepTraffic:
         assert not created.error_code, created
         ends = [m.ListOffsetsPartition(partition_index=p, timestamp=-1) for p in range(PARTITIONS)]
         listing = m.ListOffsetsRequest(replica_id=-1, topics=[m.ListOffsetsTopic(name=_TOPIC, partitions=ends)])
-        _wait_for("leaders", lambda: not any(p.error_code for p in self._admin.ask(7, listing).topics[0].partitions))
+        until(
+            "leaders",
+            lambda: not any(p.error_code for p in self._admin.ask(7, listing).topics[0].partitions),
+            _PATIENCE_SECONDS,
+            pause=0.1,
+        )
 
     def _get_producer_id(self, producer: _LockstepLine) -> bool:
         producer.producer_id = producer.ask(4, m.InitProducerIdRequest(transactional_id=None)).producer_id
@@ -207,11 +215,3 @@ class LockstepTraffic:
 
 def _assigned(consumer: int) -> range:
     return range(consumer, PARTITIONS, _CLIENTS)
-
-
-def _wait_for(what: str, is_there: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + _PATIENCE_SECONDS
-    while not is_there():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"waited {_PATIENCE_SECONDS:.0f} s for {what}")
-        time.sleep(0.1)

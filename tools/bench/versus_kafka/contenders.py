@@ -17,11 +17,11 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewPartitions, NewTopic
 
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
-from tools.bench.server import Server, cpu_seconds, family, memory_bytes
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.loads import SingleProducer
 from tools.bench.versus_kafka.report import FLOOR
+from tools.harness.server import Server, cpu_seconds, family, memory_bytes
+from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 
 PARTITIONS = 4
 _PARTITIONS_AT_ONCE = 5000
@@ -158,7 +158,7 @@ def floor(directory: Path) -> Floor:
 
 def sprawl(directory: Path, settings: Mapping[str, str] | None = None, nodes: int = 1) -> Contender:
     wanted = {"sprawl.durability": "disk", "group.initial.rebalance.delay.ms": "0", **(settings or {})}
-    return Contender("Sprawl", SprawlServer(directory / "sprawl", settings=wanted, nodes=nodes))
+    return Contender("Sprawl", SprawlServer(directory / "sprawl", settings=NO_UNDELETE | wanted, nodes=nodes))
 
 
 def kafka(directory: Path, nodes: int = 1) -> Contender:

@@ -18,13 +18,13 @@ from pathlib import Path
 from typing import Final
 
 from tools.bench.kafka_dist import KafkaDist, obtain
-from tools.bench.sprawl_server import SprawlServer
 from tools.bench.versus_kafka.contenders import Contender
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
 from tools.certificates import Authority
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
-from tools.ports import free_port
 
 LOADS: Final = {
     "java": KeyedLoad(),
@@ -114,12 +114,12 @@ class KeyedComparison:
     @contextmanager
     def _brokers(self, nodes: int, *, tls: bool) -> Iterator[list[Contender]]:
         settings = dict(setting.split("=", 1) for setting in self._options.set)
-        sprawl = SprawlServer(self._directory / f"sprawl-{nodes}", settings=settings, nodes=nodes)
+        sprawl = SprawlServer(self._directory / f"sprawl-{nodes}", settings=NO_UNDELETE | settings, nodes=nodes)
         brokers = [Contender(SPRAWL, sprawl)]
         if tls:
             sprawl.settings |= self._tls_listener(SPRAWL, f"PLAINTEXT://{sprawl.bootstrap}")
         if self._options.beside is not None:
-            other = SprawlServer(self._directory / f"beside-{nodes}", nodes=nodes)
+            other = SprawlServer(self._directory / f"beside-{nodes}", settings=NO_UNDELETE, nodes=nodes)
             other.program = self._options.beside
             brokers.append(Contender(BESIDE, other))
             if tls:
@@ -143,7 +143,7 @@ class KeyedComparison:
             yield brokers
 
     def _tls_listener(self, broker: str, listeners: str) -> dict[str, str]:
-        port = self._tls_ports[broker] = free_port()
+        port = self._tls_ports[broker] = leased_port()
         return {"listeners": f"{listeners},SSL://{_HOST}:{port}", "ssl.keystore.location": self._key_file}
 
     def _warm(self, brokers: Sequence[Contender], load: KeyedLoad) -> None:

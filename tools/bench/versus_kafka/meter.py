@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from tools.bench.server import cpu_seconds, family, memory_bytes
+from tools.harness.server import cpu_seconds, family, memory_bytes
 
 
 class Meter:

@@ -1,47 +1,49 @@
-"""A broker as a child process over a directory that outlives restarts.
+"""A server as a child process, over a directory that outlives restarts.
 
-What Sprawl (`sprawl_server.py`) and Apache Kafka (`kafka_dist.py`) have in common, so that a test or a benchmark can
-hold either. A context manager: entering starts it, leaving stops it.
+Sprawl (`sprawl_server.py`) and Apache Kafka (`tools/bench/kafka_dist.py`) are subclasses, so that a test or a benchmark
+can hold either. Entering the context starts the server, and leaving stops it.
 """
 
 from __future__ import annotations
 
 import json
 import os
+import signal
 import subprocess
 import time
 import urllib.error
 import urllib.request
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import TracebackType
 from typing import Any, ClassVar, Self
 
 import psutil
 
-from tools.ports import free_port
+from tools.harness.ports import leased_port
+from tools.harness.waiting import until
 
-_STOP_SECONDS = 30.0
+_STOP_SECONDS = 60.0
 
 
 class UnavailableError(Exception):
     """The broker did not come up; the message carries the end of its output."""
 
 
-def _environment() -> dict[str, str]:
-    """Returns this process's environment. Python may keep what it compiles, as pip does when it installs Sprawl."""
-    return {name: value for name, value in os.environ.items() if name != "PYTHONDONTWRITEBYTECODE"}
-
-
 class Server(ABC):
     start_seconds: ClassVar[float] = 120.0
     unavailable: ClassVar[type[UnavailableError]] = UnavailableError
+    own_session: ClassVar[bool] = False
+    """True keeps Ctrl-C from the server."""
 
     def __init__(self, directory: Path, port: int | None) -> None:
         self.directory = directory
-        self.port = port or free_port()
+        self.port = port or leased_port()
         self.process: subprocess.Popen[bytes] | None = None
+        self.environment: dict[str, str] = {}
+        """Variables beside those of this process."""
 
     @abstractmethod
     def command(self) -> list[str]: ...
@@ -68,15 +70,25 @@ class Server(ABC):
         return self.process.pid
 
     @property
+    def running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    @property
     def pids(self) -> list[int]:
         """Processes that were started, one for each node unless it is a child of another."""
         return [self.pid]
 
     def start(self, *, wait: bool = True) -> None:
         self.directory.mkdir(parents=True, exist_ok=True)
+        environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "", **self.environment}
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
-                self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=_environment()
+                self.command(),
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env=environment,
+                start_new_session=self.own_session,
             )
         if wait:
             try:
@@ -89,29 +101,59 @@ class Server(ABC):
         seconds = self.start_seconds if seconds is None else seconds
         deadline = time.monotonic() + seconds
         while not self.ready():
-            if self.process is None or self.process.poll() is not None:
+            if not self.running:
                 raise self.unavailable(f"it ended while starting; its output ends with:\n{self._tail()}")
             if time.monotonic() > deadline:
                 raise self.unavailable(f"not ready within {seconds:.0f} s; its output ends with:\n{self._tail()}")
             time.sleep(0.02)
 
-    def stop(self) -> None:
-        """SIGTERM, and SIGKILL if it is still there after half a minute."""
+    def said(self) -> str:
+        """Returns the output of all starts."""
+        return self.log_path.read_text(errors="replace")
+
+    def until_said(self, words: str) -> None:
+        until(f"{words!r} in {self.log_path}", lambda: words in self.said(), self.start_seconds)
+
+    def begin_stop(self, number: signal.Signals = signal.SIGTERM) -> None:
+        if self.running:
+            self.thaw()
+            os.kill(self.pid, number)
+
+    def ended(self, seconds: float = _STOP_SECONDS) -> int | None:
+        """Waits for the exit code. Returns None if there is none, because the server was not started or goes on."""
         if self.process is None:
-            return
-        self.process.terminate()
+            return None
         try:
-            self.process.wait(_STOP_SECONDS)
+            code = self.process.wait(seconds)
         except subprocess.TimeoutExpired:
-            self.kill()
+            return None
         self.process = None
+        return code
+
+    def stop(self, number: signal.Signals = signal.SIGTERM) -> int | None:
+        """Returns the exit code as `ended` does. Kills a server that goes on."""
+        self.begin_stop(number)
+        code = self.ended()
+        self.kill()
+        return code
 
     def kill(self) -> None:
-        """SIGKILL, as a power cut would (but for what the kernel already holds)."""
+        """Kills the server with its children, as a power cut would, except that the kernel keeps written data."""
+        self._signal_family(signal.SIGKILL)
         if self.process is not None:
-            self.process.kill()
             self.process.wait()
             self.process = None
+
+    def freeze(self) -> None:
+        self._signal_family(signal.SIGSTOP)
+
+    def thaw(self) -> None:
+        self._signal_family(signal.SIGCONT)
+
+    def _signal_family(self, number: signal.Signals) -> None:
+        for process in family(self.pid) if self.running else ():
+            with suppress(psutil.NoSuchProcess):
+                process.send_signal(number)
 
     def __enter__(self) -> Self:
         self.start()
@@ -123,7 +165,7 @@ class Server(ABC):
         self.stop()
 
     def _tail(self) -> str:
-        return "\n".join(self.log_path.read_text(errors="replace").splitlines()[-30:]) if self.log_path.exists() else ""
+        return "\n".join(self.said().splitlines()[-30:]) if self.log_path.exists() else ""
 
 
 def call(port: int, method: str, path: str, body: object = None) -> Any:

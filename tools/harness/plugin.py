@@ -1,0 +1,74 @@
+"""The rules of each run of pytest here: the marker `needs`, skips, the number of workers, and a shuffled order."""
+
+from __future__ import annotations
+
+import os
+import random
+import sys
+from collections.abc import Generator
+from typing import Final, TypeVar
+
+import pytest
+
+from tools.harness.needs import why_missing
+
+# Each node that a test starts would compile 600 modules, in shells that forbid Python to keep them.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
+
+Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
+_MOST_WORKERS: Final = 12
+"""Each worker imports all tests, and takes about half a gigabyte."""
+_EXCUSES: Final = (
+    "this file system does not tell what is in memory",
+    "the kernel refuses",
+    "threads cannot be halted here",
+    "the run above works here",
+    "Kafka's cleaner was not quick enough",
+)
+"""Beginnings of the reasons for skips that no installation can avoid."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--shuffle", metavar="SEED", help="run the files, and the tests of each file, in a random order")
+
+
+@pytest.hookimpl(tryfirst=True, optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """Returns one more than the cores that this process may use, because tests also wait."""
+    from sprawl.server.supervisor import cores  # a run of one file need not import the broker
+
+    return min(cores() + 1, _MOST_WORKERS)
+
+
+@pytest.hookimpl(trylast=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Runs after the selection, because the check of a need may fetch or build a program."""
+    for item in items:
+        needs = [need for marker in item.iter_markers("needs") for need in marker.args]
+        if reason := next(filter(None, map(why_missing, needs)), None):
+            item.add_marker(pytest.mark.skip(reason=reason))
+    if seed := config.getoption("shuffle"):
+        items.sort(
+            key=lambda item: [random.Random(f"{seed} {name}").random() for name in (item.location[0], item.name)]
+        )
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport() -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    return _with_strict_skips((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    return _with_strict_skips((yield))
+
+
+def _with_strict_skips(report: Report) -> Report:
+    """Turns a skip into a failure if `STRICT_SKIPS` is set, so that CI loses no test to a missing program."""
+    if report.skipped and not hasattr(report, "wasxfail") and os.environ.get("STRICT_SKIPS"):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if not reason.startswith(_EXCUSES):
+            report.outcome = "failed"
+            report.longrepr = f"skipped, which STRICT_SKIPS forbids: {reason}"
+    return report
