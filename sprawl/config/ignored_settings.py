@@ -233,7 +233,7 @@ process.roles LIST
     "partitions remove expired producers during other work": """
 producer.id.expiration.check.interval.ms INT 600000 internal
 """,
-    "the operating system sizes socket buffers, and pacing limits them by time": """
+    "the operating system sizes socket buffers": """
 socket.receive.buffer.bytes INT 102400
 socket.send.buffer.bytes INT 102400
 """,

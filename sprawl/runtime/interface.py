@@ -89,16 +89,6 @@ class FileTransport(Protocol):
         """Must be called when the connection has ended."""
 
 
-class ReceiveBuffer(Protocol):
-    """The system's buffer for the bytes that arrive on one connection."""
-
-    def round_trip(self) -> float:
-        """Returns the seconds to the other end and back."""
-
-    def resize(self, size: int | None) -> None:
-        """None lets the system choose the size again."""
-
-
 class Network(Protocol):
     @property
     def encrypts(self) -> bool:
@@ -106,9 +96,6 @@ class Network(Protocol):
 
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> FileTransport | None:
         """Returns a transport for the same connection that also sends parts of files; None if it cannot."""
-
-    def receive_buffer(self, transport: asyncio.Transport) -> ReceiveBuffer | None:
-        """Returns None if the system could not undo a change of the size."""
 
     async def listen(
         self,

@@ -19,7 +19,6 @@ from sprawl.security.logins import ConnectionLogin, LoginPhase
 from sprawl.wire.admission import ConnectionLimits
 from sprawl.wire.dispatch import Dispatcher, Hangup, Pending, dispatch_token
 from sprawl.wire.memory import AnswerMemory, ArrivingRequest, Progress, RequestMemory, UnreadAnswers
-from sprawl.wire.pacing import ProducerPace
 from sprawl.wire.pipeline import Pipeline
 from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
@@ -28,7 +27,7 @@ from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.primitives import Buffer
 
 if TYPE_CHECKING:
-    from sprawl.runtime.interface import FileTransport, ReceiveBuffer
+    from sprawl.runtime.interface import FileTransport
     from sprawl.security.listener_tls import ServerContext
 
 log = logging.getLogger(__name__)
@@ -40,8 +39,6 @@ _RECEIPT = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 _RECEIPT_SECONDS = 0.75
 _LARGEST_RELAYED = 2**31 - 1
 """The other node limits the requests of its clients, and then adds their names."""
-_NEVER_FULL = 2**31 - 1
-"""No read shows a full receive buffer while the system chooses its size."""
 _MOST_BEFORE_LOGIN = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
@@ -54,7 +51,6 @@ class Connection(asyncio.BufferedProtocol):
         "_dispatcher",
         "_draining",
         "_ended",
-        "_full_read",
         "_gate",
         "_held",
         "_last_activity",
@@ -70,7 +66,6 @@ class Connection(asyncio.BufferedProtocol):
         "_on_made",
         "_pipeline",
         "_reader",
-        "_receive_buffer",
         "_receiving",
         "_sends_files",
         "_sent_at",
@@ -79,7 +74,6 @@ class Connection(asyncio.BufferedProtocol):
         "_unread",
         "_with_files",
         "_writing_paused",
-        "buffered_rate",
         "certificate",
         "client_host",
         "client_port",
@@ -106,9 +100,8 @@ class Connection(asyncio.BufferedProtocol):
         log_limiter: LogLimiter | None = None,
         with_files: Callable[[asyncio.Transport, asyncio.BaseProtocol], FileTransport | None] = lambda *_: None,
         turns: ProduceTurns | None = None,
-        receive_buffer: Callable[[asyncio.Transport], ReceiveBuffer | None] = lambda _: None,
     ) -> None:
-        """`with_files` and `receive_buffer` are those of `Network`. All connections of a node share `turns`."""
+        """`with_files` is that of `Network`. All connections of a node share `turns`."""
         self.id = connection_id
         self.client_host = "unknown"
         self.client_port = 0
@@ -132,11 +125,6 @@ class Connection(asyncio.BufferedProtocol):
         """Size of the buffer for the present read."""
         self._transport: asyncio.Transport | None = None
         self._with_files = with_files
-        self._receive_buffer = receive_buffer
-        self._full_read = _NEVER_FULL
-        """Bytes of a read that show a full receive buffer."""
-        self.buffered_rate = 0.0
-        """Bytes a second for which the receive buffer is sized; 0 if the system sizes it."""
         self._sends_files = False
         self._sent_at = 0.0
         self._pipeline = Pipeline(self, memory, turns or ProduceTurns(), now)
@@ -267,7 +255,7 @@ class Connection(asyncio.BufferedProtocol):
                 self._end_after_violation(f"sent invalid data instead of a Kafka request: {error}")
             return
         if not self._draining:
-            self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= min(self._offered, self._full_read))
+            self._pipeline.receive(frames, self._last_activity, has_more=nbytes >= self._offered)
         if in_pieces and frames:
             self._arriving.release()
             self._receiving.end()
@@ -463,14 +451,6 @@ class Connection(asyncio.BufferedProtocol):
         self._last_activity = self._sent_at = self._now()
         if (self._draining or self._ended) and not self._pipeline.under_way and not self._pipeline.received:
             self.close()
-
-    def size_receive_buffer(self, pace: ProducerPace) -> None:
-        self.buffered_rate = pace.buffered_rate
-        buffer = None if self._transport is None else self._receive_buffer(self._transport)
-        if buffer is not None:
-            size = pace.buffer_bytes(buffer.round_trip()) if self.buffered_rate else None
-            buffer.resize(size)
-            self._full_read = _NEVER_FULL if size is None else size // 2
 
     def pace_reading(self) -> None:
         """Read only while there is room for what would be read."""

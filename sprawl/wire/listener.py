@@ -174,7 +174,6 @@ class KafkaListener:
             self._log_limiter,
             self._network.with_files,
             self._turns,
-            self._network.receive_buffer,
         )
         if client is not None:
             connection.set_client(*client)

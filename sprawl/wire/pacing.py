@@ -4,8 +4,8 @@ A record that waits in front of the node is a finished small batch. A record tha
 almost nothing more. Like CoDel (RFC 8289), the pacer acts on a standing queue and leaves bursts alone. It measures only
 the wait until a request starts, so slow disks, replicas and object stores cause no pacing.
 
-- Java's producers before 4.4 silently obey `throttle_time_ms` (KIP-219). They get evenly spread turns in a round.
-- librdkafka gathers only while its socket is full. Its receive buffer shrinks to the bytes of a short time.
+Java's producers before 4.4 silently obey `throttle_time_ms` (KIP-219). They get evenly spread turns in a round.
+Other clients are only measured.
 
 docs/decisions/0061-pacing.md has the reasons for the constants.
 """
@@ -38,8 +38,8 @@ _LEAST_SAVING: Final = 0.2
 """The round grows only while the producers that obey it take this part of the node's time."""
 _QUIET_PART: Final = 1 / 8
 """A producer that costs less than this part of the typical one is quiet."""
-_BUFFERED_SECONDS: Final = 0.005
-_SMALLEST_BUFFER: Final = 8 * 1024
+_LOWEST_RATE: Final = 8 * 1024
+"""Bytes a second. It limits the estimate of the time in a socket."""
 _CLIENT_SOCKET_BYTES: Final = 512 * 1024
 """Usual content of a client's full socket on Linux. The node cannot see it."""
 _JAVA: Final = "apache-kafka-java"
@@ -75,9 +75,6 @@ class ProducerPace:
         """True if a longer wait in this producer would save the node notable work."""
         self.turn_at = -inf
         self.backlog_intervals = 0
-        self.backlog_at = -inf
-        self.buffered_rate = 0.0
-        """Bytes a second for which the receive buffer is sized; 0 leaves the size to the system."""
 
     def count(self, batches: int, size: int, cost: float, overlaps: bool, has_backlog: bool) -> None:
         self.requests += 1
@@ -86,10 +83,6 @@ class ProducerPace:
         self.cost += cost
         self.overlapping += overlaps
         self.backlogged += has_backlog
-
-    def buffer_bytes(self, round_trip: float) -> int:
-        """Returns the size of the receive buffer. Two round trips let a distant producer raise its rate."""
-        return max(int(self.buffered_rate * (_BUFFERED_SECONDS + 2 * round_trip)), _SMALLEST_BUFFER)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +96,7 @@ class ProduceDelay:
     """Estimated time in full sockets, before the read. It is 0 while the median request comes from no such socket."""
     pause: float
     paced_producers: int
-    """Most connections that had pauses or a smaller buffer at the same time."""
+    """Most connections that had pauses at the same time."""
     lone_batch_seconds: float
     """The node's total time for producers that send a request for each batch, and take no pauses."""
 
@@ -197,8 +190,8 @@ class Pacer:
                 obeying_cost += pace.cost
             if pace.batches <= pace.requests and not pace.takes_pauses:
                 self._sums.lone_batch_seconds += pace.cost
-            self._judge_backlog(pace, now, seconds)
-            paced += pace.buffered_rate > 0 or pace.turn_at > self._began
+            self._count_backlog(pace, seconds)
+            paced += pace.turn_at > self._began
             pace.requests = pace.backlogged = pace.overlapping = pace.batches = pace.size = 0
             pace.cost = 0.0
         self._adjust_round(now, self._waited / max(self._requests, 1), obeying_cost >= _LEAST_SAVING * seconds)
@@ -223,16 +216,13 @@ class Pacer:
         else:
             self.round = 0.0
 
-    def _judge_backlog(self, pace: ProducerPace, now: float, seconds: float) -> None:
+    def _count_backlog(self, pace: ProducerPace, seconds: float) -> None:
         rate = pace.size / seconds
         has_backlog = 2 * pace.backlogged > pace.requests and seconds < RELEASE_SECONDS
         pace.backlog_intervals = pace.backlog_intervals + 1 if has_backlog else 0
         if pace.backlog_intervals >= STANDING_INTERVALS:
-            pace.backlog_at = now
             self._sums.backlogged += pace.requests
-            self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _SMALLEST_BUFFER)
-        piles_up = pace.gathers and not pace.takes_pauses and now - pace.backlog_at < RELEASE_SECONDS
-        pace.buffered_rate = rate if piles_up else 0.0
+            self._sums.in_sockets += pace.requests * _CLIENT_SOCKET_BYTES / max(rate, _LOWEST_RATE)
 
 
 def _typical_cost(producers: list[ProducerPace]) -> float:

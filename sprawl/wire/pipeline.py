@@ -164,8 +164,6 @@ class Pipeline:
             batches += len(topic.partition_data)
         self._turns.pacer.starting(pace, began, began - pending.arrival)
         pace.count(batches, pending.size, cost, overlaps, self._has_backlog)
-        if pace.buffered_rate != connection.buffered_rate:
-            connection.size_receive_buffer(pace)
 
     def _start_next(self, connection: Connection) -> Pending | None:
         """Returns None if the request has not started."""

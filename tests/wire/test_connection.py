@@ -98,7 +98,6 @@ class Harness:
         log_limiter: LogLimiter | None = None,
         with_files: Callable[..., Any] = lambda *_: None,
         turns: Any = None,
-        buffer: Any = None,
     ) -> None:
         self.now = 0.0
         self.transport = Transport()
@@ -118,7 +117,6 @@ class Harness:
             log_limiter=log_limiter,
             with_files=with_files,
             turns=turns,
-            receive_buffer=lambda _: buffer,
         )
         self.transport.full = self.connection.pause_writing
         self.connection.connection_made(self.transport)

@@ -118,22 +118,13 @@ def test_the_setting_turns_everything_off():
     node = Node(producer(), producer(), flood).run(1, QUEUE)
     node.pacer.is_enabled = lambda: False
     node.run(0.5, QUEUE)
-    assert (node.pause(node.producers[0], leaders_round=0.2), flood.pace.buffered_rate) == (0, 0)
+    assert node.pause(node.producers[0], leaders_round=0.2) == 0
 
 
-def test_a_standing_backlog_limits_the_buffer_by_time_until_the_backlog_ends():
-    flood = producer("librdkafka", has_backlog=True, size=50_000)
-    node = Node(flood).run(2 * INTERVAL_SECONDS, 0)
-    assert flood.pace.buffered_rate == 0
-    node.run(1, 0)
-    assert flood.pace.buffer_bytes(round_trip=0) == pytest.approx(20_000, rel=0.01)
-    assert flood.pace.buffer_bytes(round_trip=0.03) > 2 * 0.03 * 4e6, "a distant producer can double its rate"
-    delay = node.pacer.take_delay()
-    assert delay.paced_producers == 1
+def test_a_standing_backlog_counts_as_a_wait_in_the_socket():
+    delay = Node(producer("librdkafka", has_backlog=True, size=50_000)).run(1.2, 0).pacer.take_delay()
+    assert delay.paced_producers == 0
     assert 0.07 < delay.in_sockets < 0.14
-    flood.traffic["has_backlog"] = False
-    node.run(RELEASE_SECONDS + 2 * INTERVAL_SECONDS, 0)
-    assert flood.pace.buffered_rate == 0
 
 
 def test_a_silence_after_a_backlog_is_no_wait():
@@ -152,12 +143,6 @@ def test_the_time_for_lone_batches_leaves_out_producers_that_gather():
     lone, paused = producer("librdkafka", batches=1, cost=STEP / 4), producer(batches=1)
     node = Node(lone, paused, producer("franz-go")).run(2, 0)
     assert node.pacer.take_delay().lone_batch_seconds == pytest.approx(0.5, abs=0.03)
-
-
-def test_full_batches_keep_their_buffer():
-    bulk = producer("librdkafka", has_backlog=True, batches=1, size=13_000)
-    Node(bulk).run(2, QUEUE)
-    assert bulk.pace.buffered_rate == 0
 
 
 class FloodedNode:

@@ -1,7 +1,6 @@
 """Producers share a budget for each turn of the event loop. Other requests do not wait for it."""
 
 import asyncio
-from types import SimpleNamespace
 
 import pytest
 
@@ -102,12 +101,9 @@ async def test_a_request_waits_from_its_arrival_to_its_start():
     [(4, 0, False), (64, 0, True), (64, 1, False)],
     ids=["a window", "a backlog", "a quota"],
 )
-async def test_requests_that_pile_up_in_the_socket_count_as_waiting_and_shrink_it(
-    requests_in_read, mute_seconds, piles_up
-):
-    turns, sizes = ProduceTurns(), []
-    buffer = SimpleNamespace(round_trip=lambda: 0.0, resize=sizes.append)
-    client = Harness({ApiKey.PRODUCE: lambda *_: produce()}, ConnectionLimits(), turns=turns, buffer=buffer)
+async def test_requests_that_pile_up_in_the_socket_count_as_waiting(requests_in_read, mute_seconds, piles_up):
+    turns = ProduceTurns()
+    client = Harness({ApiKey.PRODUCE: lambda *_: produce()}, ConnectionLimits(), turns=turns)
 
     def produce():
         client.now += 1e-6
@@ -121,11 +117,7 @@ async def test_requests_that_pile_up_in_the_socket_count_as_waiting_and_shrink_i
         client.connection.context.mute_seconds = mute_seconds
         client.receive(request * requests_in_read)
         client.connection.end_throttling()
-    assert (turns.pacer.take_delay().in_sockets > 0, bool(sizes)) == (piles_up, piles_up)
-    for second in range(5, 10):
-        client.now = second
-        client.receive(request)
-    assert sizes[-1:] == [None] * piles_up
+    assert (turns.pacer.take_delay().in_sockets > 0) == piles_up
 
 
 async def test_the_pause_of_a_quota_is_no_wait_for_the_node():

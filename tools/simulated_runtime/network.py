@@ -59,9 +59,6 @@ class SimulatedNetwork:
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> None:
         return None
 
-    def receive_buffer(self, transport: asyncio.Transport) -> None:
-        return None
-
     async def listen(
         self,
         factory: Callable[[], asyncio.BaseProtocol],

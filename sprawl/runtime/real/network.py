@@ -19,7 +19,6 @@ from typing import Final, TypeVar
 from sprawl.runtime.interface import Datagram, ListeningSocket, Preamble
 from sprawl.runtime.real import datagrams
 from sprawl.runtime.real.file_parts import SendfileTransport
-from sprawl.runtime.real.receive_buffer import SocketReceiveBuffer
 
 log = logging.getLogger(__name__)
 
@@ -35,9 +34,6 @@ class RealNetwork:
     def with_files(self, transport: asyncio.Transport, connection: asyncio.BaseProtocol) -> SendfileTransport | None:
         plain = transport.get_extra_info("ssl_object") is None and transport.get_extra_info("socket") is not None
         return SendfileTransport(transport, connection) if plain else None
-
-    def receive_buffer(self, transport: asyncio.Transport) -> SocketReceiveBuffer | None:
-        return SocketReceiveBuffer.of(transport)
 
     async def listen(
         self,
