@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from msgspec import ValidationError, convert, to_builtins
 
 from sprawl.admin.target import Target
+from sprawl.config import listeners
 from sprawl.config.listeners import is_loopback
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, REFUSED, UNREACHABLE, USAGE, ClusterRefusedError
@@ -152,7 +153,7 @@ def _reachable(address: str, broker: str) -> str:
         everywhere = not host or ipaddress.ip_address(host.strip("[]")).is_unspecified
     except ValueError:
         everywhere = False
-    return f"{scheme}{separator}{broker}:{port}" if everywhere else address
+    return f"{scheme}{separator}{listeners.address(broker, int(port))}" if everywhere else address
 
 
 def read_page(

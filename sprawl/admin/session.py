@@ -20,6 +20,7 @@ from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.http_api import A, OlderNodeError, address_at, request
 from sprawl.admin.target import Target as Target
 from sprawl.admin.target import bootstrap_address
+from sprawl.config import listeners
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.traffic_drops import TrafficDrop
@@ -355,7 +356,7 @@ class Session:
         async with self._reconnecting:
             if not self._client.connected:
                 await self._client.close()
-                known = (f"{host}:{port}" for host, port in self._addresses.values())
+                known = (listeners.address(host, port) for host, port in self._addresses.values())
                 addresses = tuple(dict.fromkeys((*self._target.bootstrap, *known)))
                 self._client = await self._kept(_first(self._runtime, replace(self._target, bootstrap=addresses)))
                 self._is_greeted = False
@@ -385,7 +386,7 @@ class Session:
             async with asyncio.timeout(None if address == self._client.address else _DIRECT_SECONDS):
                 return await self._tunnel(broker, address, is_own=True)
         except TimeoutError:
-            direct_problem = f"{address[0]}:{address[1]}: no answer within {_DIRECT_SECONDS:g} s"
+            direct_problem = f"{listeners.address(*address)}: no answer within {_DIRECT_SECONDS:g} s"
         except ClientError as problem:
             direct_problem = str(problem)
         try:
@@ -473,7 +474,7 @@ async def _connect(runtime: Runtime, target: Target, host: str, port: int) -> Ka
     try:
         return await client.connect(host, port, lambda: prove(client, credentials, runtime.token_bytes(32)))
     except SaslError as problem:
-        raise ClusterRefusedError(f"{host}:{port}: {problem}", DENIED) from None
+        raise ClusterRefusedError(f"{listeners.address(host, port)}: {problem}", DENIED) from None
 
 
 def ask(

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Final, NamedTuple
 
+from sprawl.config.listeners import address
 from sprawl.metadata.image import MetadataImage, PartitionImage
 from sprawl.metadata.own_settings import topics_that_set
 from sprawl.raft.quorum import MetadataQuorum
@@ -144,7 +145,7 @@ def _brokers(image: MetadataImage) -> Rows:
 
 
 def _broker_info(image: MetadataImage) -> Rows:
-    return [((str(each.id), f"{each.host}:{each.port}"), 1) for each in image.brokers.values() if each.active]
+    return [((str(each.id), address(each.host, each.port)), 1) for each in image.brokers.values() if each.active]
 
 
 def _topic_partitions(image: MetadataImage) -> Rows:

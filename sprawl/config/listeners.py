@@ -80,6 +80,11 @@ def address(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def host_to_bind(host: str) -> str:
+    """Returns the empty host for `0.0.0.0` and `::`, because each serves both IPv4 and IPv6, as in Kafka."""
+    return "" if host in _ANYWHERE else host
+
+
 def is_loopback(host: str) -> bool:
     """Returns True if only this machine can reach `host`. Names other than localhost count as reachable."""
     if host == "localhost":
@@ -138,14 +143,14 @@ def endpoints_of(
         if advertised_host in _ANYWHERE:
             raise ConfigError(
                 "advertised.listeners",
-                f"{name}://{advertised_host}:{advertised_port}",
+                f"{name}://{address(advertised_host, advertised_port)}",
                 "clients cannot connect to that address: set advertised.listeners to one that they can reach.",
                 advertised_source or source,
             )
         if any(one.name == name for one in endpoints):
             raise ConfigError("listeners", text, f"the listener name {name} occurs twice.", source)
         if port and any((one.host, one.port) == (host, port) for one in endpoints):
-            raise ConfigError("listeners", text, f"the address {host}:{port} occurs twice.", source)
+            raise ConfigError("listeners", text, f"the address {address(host, port)} occurs twice.", source)
         endpoints.append(ListenerEndpoint(name, protocol, host, port, advertised_host, advertised_port))
     for name in told.keys() - skipped:
         raise ConfigError("advertised.listeners", name, "there is no such name in listeners.", advertised_source)

@@ -23,6 +23,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Final
 
+from sprawl.config.listeners import address, host_to_bind
 from sprawl.gossip import digest as digests
 from sprawl.gossip.digest import Digest
 from sprawl.gossip.envelope import Envelope, PacketRefused, Reason
@@ -100,7 +101,7 @@ class Gossip:
 
     async def start(self) -> None:
         """Binds the UDP port and starts to gossip. Raises `OSError`."""
-        self._datagram = await self._runtime.network.datagram(self._host, self._port)
+        self._datagram = await self._runtime.network.datagram(host_to_bind(self._host), self._port)
         clock = self._runtime.clock
         life = life_at(clock.wall_ms(), int.from_bytes(self._runtime.token_bytes(8), "big"))
         me = replace(self._me, life=life, incarnation=0)
@@ -226,7 +227,9 @@ class Gossip:
         if times:
             level = logging.DEBUG if reason in _USUAL else logging.WARNING
             who = f" (node {sender})" if sender is not None else ""
-            log.log(level, "gossip: refused %d packets, last from %s:%d%s: %s", times, host, port, who, reason.value)
+            log.log(
+                level, "gossip: refused %d packets, last from %s%s: %s", times, address(host, port), who, reason.value
+            )
 
     async def _flush(self, exchanges: Exchanges) -> None:
         """Sends pending messages, starts pending exchanges and reports events."""
@@ -239,13 +242,13 @@ class Gossip:
         for event in swim.take_events():
             self._happened(event)
         for peer, message in swim.take_messages():
-            address = self._addresses.of(peer.host)
-            if address is None:
+            ip = self._addresses.of(peer.host)
+            if ip is None:
                 exchanges.resolve(peer.host, peer.port, self._addresses)
                 continue
             packet = self._envelope.seal(encode(message), peer)
             with contextlib.suppress(ValueError):  # an address family that this socket does not support
-                await self._datagram.send(packet, address, peer.port)
+                await self._datagram.send(packet, ip, peer.port)
         if swim.next_due < self._due:
             self._wake.set()
         if swim.left and swim.next_due == math.inf:
@@ -258,13 +261,12 @@ class Gossip:
         if event.what is MemberChange.CONFLICT:
             if self._log_limiter.due((MemberChange.CONFLICT, member.directory_id), self._now()):
                 log.error(
-                    "gossip: node id %d is also used by the node at %s:%d; give one of them another node.id",
+                    "gossip: node id %d is also used by the node at %s; give one of them another node.id",
                     member.node_id,
-                    member.host,
-                    member.gossip_port,
+                    address(member.host, member.gossip_port),
                 )
         else:
-            log.info("gossip: %s (%s:%d) %s", member, member.host, member.gossip_port, event.what.value)
+            log.info("gossip: %s (%s) %s", member, address(member.host, member.gossip_port), event.what.value)
         self._on_event(event)
 
     # -- time -------------------------------------------------------------------------------------------------------

@@ -30,6 +30,7 @@ from typing import Any, Final, TypeVar
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
+from sprawl.config.listeners import address
 from sprawl.gossip.envelope import expand, extract
 from sprawl.gossip.members import State
 from sprawl.gossip.packets import MAX_SNAPSHOT_BYTES, GossipSnapshot, decode_snapshot, encode_snapshot
@@ -122,9 +123,9 @@ class Exchanges:
         except ConnectedToItself:
             return False
         except PeerRefused as problem:
-            self._warn(f"seed {host}:{port}: cannot join the cluster", problem)
+            self._warn(f"seed {address(host, port)}: cannot join the cluster", problem)
         except _FAILURES as problem:
-            log.debug("gossip: seed %s:%d: no node to join yet: %s", host, port, problem)
+            log.debug("gossip: seed %s: no node to join yet: %s", address(host, port), problem)
         return True
 
     def accept(self, client_host: str) -> IncomingPushPull:
@@ -136,16 +137,16 @@ class Exchanges:
             work.close()
             return
         self._outgoing.add((host, port))
-        task = self._group.create_task(work, name=f"gossip push-pull with {host}:{port}")
+        task = self._group.create_task(work, name=f"gossip push-pull with {address(host, port)}")
         task.add_done_callback(lambda _: self._outgoing.discard((host, port)))
 
     async def _with_member(self, host: str, port: int, node_id: int, *, only_check: bool = False) -> None:
         try:
             await (self._check_tcp(host, port) if only_check else self._exchange(host, port))
         except _FAILURES as problem:
-            log.debug("gossip: node %d (%s:%d): push-pull failed: %s", node_id, host, port, problem)
+            log.debug("gossip: node %d (%s): push-pull failed: %s", node_id, address(host, port), problem)
         except PeerRefused as problem:
-            self._warn(f"node {node_id} ({host}:{port}): push-pull refused", problem)
+            self._warn(f"node {node_id} ({address(host, port)}): push-pull refused", problem)
 
     async def _exchange(self, host: str, port: int) -> None:
         server, theirs = await self._talk(
@@ -204,7 +205,7 @@ class Exchanges:
             async with asyncio.timeout(_REQUEST_TIMEOUT):
                 transport, _ = await self._runtime.network.connect(asyncio.Protocol, host, port)
         except (OSError, ValueError) as problem:
-            log.debug("gossip: %s:%d: %s", host, port, problem)
+            log.debug("gossip: %s: %s", address(host, port), problem)
         else:
             peer = transport.get_extra_info("peername")
             addresses.learn(host, str(peer[0]) if peer else "")
@@ -215,8 +216,8 @@ class Exchanges:
         known = self._swim.known(client.node_id)
         if known is not None and known[1] is State.ALIVE and known[0].directory_id != client.directory_id:
             raise PeerRefused(
-                f"two nodes have id {client.node_id}; the other one is at {known[0].host}:"
-                f"{known[0].gossip_port}: give one of them another node.id"
+                f"two nodes have id {client.node_id}; the other one is at "
+                f"{address(known[0].host, known[0].gossip_port)}: give one of them another node.id"
             )
 
     def _merged(self, theirs: GossipSnapshot) -> GossipSnapshot:

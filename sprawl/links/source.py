@@ -22,6 +22,7 @@ from hashlib import blake2b
 from typing import Final, Protocol, TypeVar, cast
 
 from sprawl.client.topic_client import Leader, Place, fetch_of
+from sprawl.config import listeners
 from sprawl.links.facts import SourceIdentity, source_identity
 from sprawl.links.login import LinkLogin
 from sprawl.metadata.image import ConfigKind, MetadataImage
@@ -279,7 +280,7 @@ class SourceCluster:
                 await client.connect(host, port, partial(self._log_in, connection))
                 await self._check_cluster(client, host, port)
             except SaslError as problem:
-                problems.append(f"{host}:{port}: {problem}")
+                problems.append(f"{listeners.address(host, port)}: {problem}")
             except ClientError as problem:
                 problems.append(str(problem))
             else:
@@ -295,7 +296,7 @@ class SourceCluster:
                 raise NotConnectedError("the link is closed")
             self.wrong_addresses.pop((host, port), None)
             if other := self._other_cluster(cluster_id):
-                description = self.wrong_addresses[host, port] = f"{host}:{port} leads to {other}"
+                description = self.wrong_addresses[host, port] = f"{listeners.address(host, port)} leads to {other}"
                 raise WrongClusterError(f"{description}: name the source's own brokers with --from")
         except BaseException:
             client.abort()

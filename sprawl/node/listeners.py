@@ -70,6 +70,7 @@ class Listeners:
         """Raises `OSError` if an address for clients cannot be bound; `close` closes the others."""
         memory = RequestMemory(self._config.request_memory_bytes, self._frames.allocate)
         ids = itertools.count(1)
+        ports = [endpoint.port for endpoint in self._config.endpoints if endpoint.port]
 
         async def open_one(endpoint: ListenerEndpoint) -> None:
             listener = KafkaListener(
@@ -89,7 +90,7 @@ class Listeners:
                 harm=self.harm,
                 proxies=self._config.for_listener(endpoint.name).sprawl_trusted_proxies,
             )
-            await listener.open()
+            await listener.open(shares_port=ports.count(endpoint.port) > 1)
             listener.serve()
             self._listeners.append(listener)
             self._endpoints.append(endpoint)

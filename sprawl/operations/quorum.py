@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from sprawl.config.listeners import address
 from sprawl.contract.brokers import QuorumMember, QuorumOverview
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
@@ -75,7 +76,7 @@ async def add_voter(cluster: ClusterQueries, node: int) -> None:
         timeout_ms=cluster.timeout_ms,
         voter_id=node,
         voter_directory_id=uuid_of(replica.directory),
-        listeners=[Listener(name="PEER", host=host, port=int(port or 0))],
+        listeners=[Listener(name="PEER", host=host.strip("[]"), port=int(port or 0))],
     )
     answer = await cluster.ask(request, AddRaftVoterResponse)
     must_succeed(f"node {node}", answer)
@@ -99,4 +100,4 @@ async def _replica(cluster: ClusterQueries, node: int) -> QuorumMember:
 def _address_of(node: Node) -> str | None:
     """Returns the address for other nodes. On a Kafka cluster, returns the first address."""
     matching = [listener for listener in node.listeners if listener.name == _PEER_LISTENER] or node.listeners[:1]
-    return f"{matching[0].host}:{matching[0].port}" if matching else None
+    return address(matching[0].host, matching[0].port) if matching else None

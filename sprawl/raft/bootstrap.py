@@ -16,6 +16,7 @@ from asyncio.tasks import sleep
 from collections.abc import Sequence
 from typing import Final, TypeVar
 
+from sprawl.config.listeners import address
 from sprawl.metadata.voters import NOBODY, Address, ReplicaKey
 from sprawl.raft import requests
 from sprawl.raft.decisions import AskForVote, VoteAnswer
@@ -114,7 +115,7 @@ class Bootstrap:
     def _tell(self, seed: Address, problem: str) -> None:
         if self._told.get(seed) != problem:
             self._told[seed] = problem
-            log.warning("seed %s:%d does not answer, retrying: %s", seed.host, seed.port, problem)
+            log.warning("seed %s does not answer, retrying: %s", address(*seed), problem)
 
     # -- answers --------------------------------------------------------------------------------------------------
 

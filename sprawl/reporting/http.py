@@ -16,13 +16,16 @@ import re
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Final, Protocol, cast
 
 import h11
 
+from sprawl.config.listeners import host_to_bind
 from sprawl.reporting.metrics import Registry
 from sprawl.reporting.service_manager import HealthStatus
 from sprawl.runtime import ListeningSocket, Network
+from sprawl.runtime.interface import AcceptedSocket, ProtocolFactory
 
 log = logging.getLogger("sprawl.observability.http")  # the released name
 
@@ -96,9 +99,18 @@ class StatusServer:
         """Ordered by waiting time: the connection that has waited longest for a request comes first."""
         self.long_polls: set[_Connection] = set()
 
-    async def start(self, host: str, port: int) -> int:
-        """Starts to listen and returns the port. Raises `OSError`."""
-        self._listener = await self._network.listen(lambda: _Connection(self), host, port, tls=self._tls)
+    async def start(
+        self, host: str, port: int, first: Callable[[AcceptedSocket], Awaitable[None]] | None = None
+    ) -> int:
+        """Starts to listen and returns the port. `first` reads what comes before TLS and HTTP. Raises `OSError`."""
+        factory = partial(_Connection, self)
+
+        async def preamble(accepted: AcceptedSocket) -> ProtocolFactory:
+            if first is not None:
+                await first(accepted)
+            return factory
+
+        self._listener = await self._network.listen(factory, host_to_bind(host), port, tls=self._tls, preamble=preamble)
         return self._listener.port
 
     async def stop(self) -> None:

@@ -107,7 +107,7 @@ class Network(Protocol):
         tls: ssl.SSLContext | None = None,
         preamble: Preamble | None = None,
     ) -> ListeningSocket:
-        """Serve TCP; port 0 picks a free one. Raises `OSError` if the address cannot be had."""
+        """Serves TCP. An empty host means all addresses of IPv4 and IPv6, and port 0 a free port. Raises `OSError`."""
 
     async def connect(
         self, factory: Callable[[], P], host: str, port: int, *, tls: ssl.SSLContext | None = None

@@ -17,6 +17,7 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import Final
 
+from sprawl.config import listeners
 from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import http_address
 from sprawl.contract.nodes import LEAVE_FILE, StopVerdict
@@ -136,7 +137,7 @@ def ask_page(host: str, port: int, path: str, timeout: float, *, encrypted: bool
 def _asked(host: str, port: int, path: str, timeout: float, *, encrypted: bool) -> bytes:
     """Returns all that the node answers before it closes the connection. Raises `OSError`."""
     with _connected(host, port, timeout, encrypted=encrypted) as connection:
-        connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {host}:{port}\r\n\r\n".encode())
+        connection.sendall(f"GET {path} HTTP/1.0\r\nHost: {listeners.address(host, port)}\r\n\r\n".encode())
         answer = b""
         while len(answer) < _MOST_BYTES and (piece := connection.recv(_MOST_BYTES)):
             answer += piece

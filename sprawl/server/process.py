@@ -42,6 +42,7 @@ from sprawl.server.node_status import GIVEN_UP_EXIT_CODE, notifier_of_supervisor
 from sprawl.server.options import OTHER_PORTS
 from sprawl.server.start_command import with_start_command
 from sprawl.storage.reserve import DiskReserve
+from sprawl.wire.proxy_protocol import ProxyGate
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
@@ -283,8 +284,10 @@ class _NodeProcess:
         own.update(http_server.chart_pages())
         pages = with_prefix({**own, **http_server.stop_pages(self._ready)}, self._config.http_path_prefix)
         server = StatusServer(runtime.network, pages, http_server.front, tls, refuse_page=http_server.refuse_page)
+        of_listeners = (self._config.for_listener(endpoint.name) for endpoint in self._config.endpoints)
+        balancers = ProxyGate(proxy for listener in of_listeners for proxy in listener.sprawl_trusted_proxies)
         try:
-            port = await server.start(where.host, where.port)
+            port = await server.start(where.host, where.port, balancers.skip_header)
         except OSError as problem:
             if self._config.http_is_optional:
                 raise _DefaultHttpRefused(f"{where} is not available ({problem.strerror})") from problem

@@ -18,6 +18,7 @@ from math import inf
 from typing import Final, TypeVar, cast
 
 from sprawl import __version__
+from sprawl.config.listeners import address
 from sprawl.runtime import Runtime
 from sprawl.runtime.resets import reset_connection
 from sprawl_protocol.asking import frame_request
@@ -159,7 +160,7 @@ class KafkaClient:
     ) -> KafkaClient:
         """Connect, prove who this is if there is something to prove, and settle versions. Raises `ClientError`."""
         self.address = host, port
-        self._peer = f"{host}:{port}"
+        self._peer = address(host, port)
         try:
             async with asyncio.timeout(self._timeout):
                 _, self._protocol = await self._runtime.network.connect(_ClientProtocol, host, port, tls=self._tls)

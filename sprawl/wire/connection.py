@@ -12,6 +12,7 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, cast
 
+from sprawl.config.listeners import address
 from sprawl.reporting.client_harm import Validity
 from sprawl.reporting.logs import LogLimiter
 from sprawl.security.access import Principal
@@ -405,7 +406,7 @@ class Connection(asyncio.BufferedProtocol):
         return bool(self._unread.size) or not (self._pipeline.under_way or self._pipeline.received or self._muted)
 
     def __str__(self) -> str:
-        return f"client {self.client_host}:{self.client_port}"
+        return f"client {address(self.client_host, self.client_port)}"
 
     # -- the pipeline's side --------------------------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
+from sprawl.config.listeners import address
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.security.logins import ConnectionLogin
 from sprawl.security.peers import PeerIdentity
@@ -326,7 +327,7 @@ class Dispatcher:
         except (Hangup, Postponed, ProtocolError):
             raise
         except Exception:  # noqa: BLE001 - all are logged
-            client = f"client {connection.client_host}:{connection.client_port}"
+            client = f"client {address(connection.client_host, connection.client_port)}"
             result = _refusal(request, version, logged_failure(client, request))
         return Pending(request, version, correlation_id, result)
 

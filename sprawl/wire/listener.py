@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from sprawl.config.listeners import host_to_bind
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, ListeningSocket, Network
@@ -97,11 +98,11 @@ class KafkaListener:
     def connections(self) -> int:
         return len(self._connections)
 
-    async def open(self) -> None:
-        """Raises `OSError` if the address cannot be had."""
+    async def open(self, *, shares_port: bool = False) -> None:
+        """`shares_port` leaves the other address family to another listener (KIP-797). Raises `OSError`."""
         self._listener = await self._network.listen(
             self._accept if self.tls is None else self._accept_tls,
-            self.host,
+            self.host if shares_port else host_to_bind(self.host),
             self._port,
             backlog=self._limits.backlog,
             tls=None if self.tls is None else self.tls.context,

@@ -16,6 +16,7 @@ from collections.abc import Awaitable, Callable, Container
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from sprawl.config import listeners
 from sprawl.runtime import Clock, Runtime
 from sprawl.security.peers import (
     COULD_ENCRYPT,
@@ -351,7 +352,7 @@ async def _say(client: KafkaClient, what: bytes) -> SaslAuthenticateResponse:
 
 
 def _name(address: Address) -> str:
-    return f"{address[0]}:{address[1]}"
+    return listeners.address(*address)
 
 
 def _readable(reason: str | None) -> str:

@@ -42,8 +42,7 @@ class ProxyGate:
 
     async def client_of(self, accepted: AcceptedSocket) -> tuple[str, int]:
         """Takes the header from the socket, and no byte more. Raises `ProtocolError`, `OSError`."""
-        peer = _unmapped(ip_address(accepted.peer[0]))
-        if not any(peer in proxy for proxy in self._proxies):
+        if not self._is_proxy(accepted):
             return accepted.peer
         received = b""
         try:
@@ -57,6 +56,19 @@ class ProxyGate:
                     received += waiting
         except TimeoutError:
             raise ProtocolError(f"no whole PROXY header has arrived within {_HEADER_SECONDS:g} s") from None
+
+    async def skip_header(self, accepted: AcceptedSocket) -> None:
+        """Drops the header of a health check on the HTTP port, if there is one. Raises `ProtocolError`, `OSError`.
+
+        Its address does not count: the header is optional there, so a client of the balancer could have written it."""
+        if self._is_proxy(accepted):
+            async with asyncio.timeout(_HEADER_SECONDS):
+                if await accepted.peek(4) in PROXY_STARTS:
+                    await self.client_of(accepted)
+
+    def _is_proxy(self, accepted: AcceptedSocket) -> bool:
+        peer = _unmapped(ip_address(accepted.peer[0]))
+        return any(peer in proxy for proxy in self._proxies)
 
 
 async def refuse_header_before_tls(accepted: AcceptedSocket) -> None:

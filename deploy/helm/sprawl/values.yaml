@@ -28,7 +28,7 @@ imagePullSecrets: []
 #                *.RELEASE-nodes.NAMESPACE.svc. After a change, restart the clients.
 #   host         The name that clients outside use. The listener gets its own service, RELEASE-NAME, and routing `any`.
 #   type         Type of that service: LoadBalancer (default), NodePort (`port` is the node port), or ClusterIP for a gateway.
-#   annotations, nodePort, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy   As in that service.
+#   annotations, nodePort, loadBalancerClass, loadBalancerSourceRanges, externalTrafficPolicy, ipFamilyPolicy   As in that service.
 #   tlsSecret    A certificate instead of that in `tls`, for a listener with `host`.
 #   trustedProxies   Addresses or ranges of the load balancer, if it sends the PROXY protocol (docs/how-to/load-balancer.md).
 #   insecure     Allows `host` without TLS or without logins.

@@ -8,6 +8,7 @@ import typer
 
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import parser, target_of
+from sprawl.config.listeners import address
 from sprawl.wire.client import VersionRange
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.messages import REQUESTS
@@ -23,7 +24,7 @@ def main(words: Sequence[str]) -> None:
             offered = ",\n\t".join(
                 version_line(key, each) for key, each in sorted((await session.versions(broker)).items())
             )
-            lines.append(f"{host}:{port} (id: {broker} rack: null isFenced: false) -> (\n\t{offered}\n)")
+            lines.append(f"{address(host, port)} (id: {broker} rack: null isFenced: false) -> (\n\t{offered}\n)")
         return lines
 
     for line in run(target_of(given), work):

@@ -19,6 +19,7 @@ from sprawl.admin.errors import fail
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, target_of
 from sprawl.config.groups import duration_ms
+from sprawl.config.listeners import address
 from sprawl.config.named_files import read_file
 from sprawl.config.text_files import EncodingError, decode_text
 from sprawl.contract.groups import ConsumedPartition, GroupDescription, GroupRow, PlannedOffset
@@ -120,7 +121,7 @@ async def _describe(session: Session, given: argparse.Namespace) -> Told:
             table = _members(group, found, verbose=given.verbose)
         elif given.state is not None:
             host, port = await session.address(coordinator)
-            table = _state(group, found, f"{host}:{port}  ({coordinator})")
+            table = _state(group, found, f"{address(host, port)}  ({coordinator})")
         else:
             table = _offsets(await describe_group(session, group), verbose=given.verbose)
         lines += ["", *table]

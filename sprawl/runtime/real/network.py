@@ -45,8 +45,10 @@ class RealNetwork:
         tls: ssl.SSLContext | None = None,
         preamble: Preamble | None = None,
     ) -> ListeningSocket:
+        if not host:
+            return Acceptor(_bind_both_families(port), factory, tls, backlog, preamble)
         loop = asyncio.get_running_loop()
-        server = await loop.create_server(factory, host or None, port, reuse_address=True, start_serving=False)
+        server = await loop.create_server(factory, host, port, reuse_address=True, start_serving=False)
         bound = [socket.socket(fileno=os.dup(each.fileno())) for each in server.sockets]
         server.close()
         return Acceptor(bound, factory, tls, backlog, preamble)
@@ -68,6 +70,22 @@ class RealNetwork:
 
     async def datagram(self, host: str, port: int) -> Datagram:
         return await datagrams.bind(host, port)
+
+
+def _bind_both_families(port: int) -> list[socket.socket]:
+    """Binds a socket for each family, so that no IPv4 client has an address of IPv6. Raises `OSError`."""
+    if not socket.has_dualstack_ipv6():
+        return [socket.create_server(("", port))]
+    while True:
+        ipv4 = socket.create_server(("", port))
+        try:
+            return [ipv4, socket.create_server(("", ipv4.getsockname()[1]), family=socket.AF_INET6)]
+        except OSError as problem:
+            if problem.errno == errno.EADDRNOTAVAIL:  # IPv6 is turned off
+                return [ipv4]
+            ipv4.close()
+            if port or problem.errno != errno.EADDRINUSE:
+                raise
 
 
 def _all_refused(problem: str) -> bool:

@@ -52,7 +52,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ $type }}
-  {{- with pick . "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" }}
+  {{- with pick . "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" "ipFamilyPolicy" }}
   {{- toYaml . | nindent 2 }}
   {{- end }}
   selector:

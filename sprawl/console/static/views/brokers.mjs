@@ -12,6 +12,8 @@ import { Disks } from "./disks.mjs";
 import { Load } from "./load.mjs";
 import { Settings } from "./settings.mjs";
 
+const address = ({ host, port }) => (host?.includes(":") ? `[${host}]:${port}` : `${host}:${port}`);
+
 const STATES = { fenced: ["bad", "down"], silent: ["bad", "no answer"], active: ["good", "running"] };
 const State = ({ broker }) => {
   const [tone, told] = STATES[broker.state];
@@ -21,7 +23,7 @@ const State = ({ broker }) => {
 const COLUMNS = [
   { title: "Broker", by: (row) => row.id, of: (row) => html`<a href=${`#/brokers/${row.id}`}>${row.id}</a>` },
   { title: "State", by: (row) => Object.keys(STATES).indexOf(row.state), of: (row) => html`<${State} broker=${row} />` },
-  { title: "Address", by: (row) => row.host, kind: "wide", of: (row) => html`<${Name}>${row.host}:${row.port}<//>` },
+  { title: "Address", by: (row) => row.host, kind: "wide", of: (row) => html`<${Name}>${address(row)}<//>` },
   { title: "Machine", by: (row) => row.machine, kind: "wide", of: (row) => html`<${Name}>${row.machine}<//>` },
   { title: "Rack", by: (row) => row.rack ?? "", kind: "wide", of: (row) => (row.rack === null ? "–" : html`<${Name}>${row.rack}<//>`) },
   { title: "Version", by: (row) => row.version ?? "", kind: "wide", of: (row) => html`<${Name}>${row.version ?? "unknown"}<//>` },
@@ -111,7 +113,7 @@ export function Broker({ at: [, id] }) {
     <${Loaded} live=${live} what="the broker">
       ${(broker) => html`<${Facts}>
           <${Fact} label="State"><${State} broker=${broker} /><//>
-          <${Fact} label="Address"><${Name}>${broker.host}:${broker.port}<//><//>
+          <${Fact} label="Address"><${Name}>${address(broker)}<//><//>
           <${Fact} label="Machine"><${Name}>${broker.machine}<//><//>
           <${Fact} label="Version"><${Name}>${broker.version ?? "unknown"}<//><//>
           <${Fact} label="Leaders">${count(broker.leaders)}<//>
