@@ -8,13 +8,16 @@ any exit code. So it uses all SECONDS while waiting can help. No pod waits if al
 
 from __future__ import annotations
 
+import base64
+import json
 import os
 import subprocess
 import sys
 import time
 import urllib.error
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from http import HTTPStatus
+from http.client import HTTPException
 from pathlib import Path
 
 from entrypoint import DATA
@@ -23,33 +26,65 @@ from kubernetes_secret import in_this_pod
 SIZE = Path("/etc/sprawl/size/replicas")
 NOT_YET, NO_ANSWER = 7, 5
 ROUND_SECONDS = 60
-UNINSTALLED = (HTTPStatus.NOT_FOUND, HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
+REFUSALS, REFUSAL_PAUSE = 3, 2.0
+"""An API server that starts may refuse a valid account for a moment."""
+CLOCK_MARGIN = 60
 
 
-def wanted_pods(name: str) -> int:
-    """Returns the size of the stateful set; 0 if all pods stop.
+def wanted_pods(name: str) -> int | None:
+    """Returns the size of the stateful set, 0 after an uninstall, and None if the API server does not tell.
 
-    The config map is only the second choice: the kubelet refreshes it late, and `kubectl scale` does not change it.
+    An uninstall also deletes the pod's account and role. So a lasting refusal shows it, but only with a token that is
+    still valid: the kubelet does not renew the token of a terminating pod.
     """
+    for _ in range(REFUSALS):
+        try:
+            sets = in_this_pod("/apis/apps/v1", "statefulsets")
+            return int(sets.ask("GET", f"/{name}/scale")["spec"].get("replicas", 0))
+        except (OSError, HTTPException, ValueError, KeyError) as problem:
+            print(f"the size of stateful set {name} cannot be read: {problem}", file=sys.stderr)
+            status = problem.code if isinstance(problem, urllib.error.HTTPError) else None
+        if status == HTTPStatus.NOT_FOUND:
+            return 0
+        if status not in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN) or not is_unexpired(sets.token):
+            return None
+        time.sleep(REFUSAL_PAUSE)
+    return 0
+
+
+def is_unexpired(token: str) -> bool:
+    """Returns False for a token that does not tell its end."""
     try:
-        return int(in_this_pod("/apis/apps/v1", "statefulsets").ask("GET", f"/{name}/scale")["spec"].get("replicas", 0))
-    except OSError as problem:
-        is_uninstalled = isinstance(problem, urllib.error.HTTPError) and problem.code in UNINSTALLED
-        pods = 0 if is_uninstalled else int(SIZE.read_text())
-        print(f"the size of stateful set {name} cannot be read: {problem}; assuming {pods} pods", file=sys.stderr)
-        return pods
+        return bool(
+            json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))["exp"] > time.time() + CLOCK_MARGIN
+        )
+    except (ValueError, LookupError):
+        return False
+
+
+def known_sizes(pods: Callable[[], int | None]) -> Iterator[int]:
+    """Yields the size that was told last, until it is 0.
+
+    The config map counts only before the first answer: the kubelet refreshes it late, and `kubectl scale` never.
+    """
+    size = None
+    while (answer := pods()) != 0:
+        size = answer or size or int(SIZE.read_text())
+        if not size:
+            return
+        yield size
 
 
 def prepare(
     number: int,
-    pods: Callable[[], int],
+    pods: Callable[[], int | None],
     prepare_stop: Callable[..., int],
     seconds: float,
     now: Callable[[], float] = time.monotonic,
 ) -> int:
     """Returns the last exit code of `prepare_stop`. Reads the size in each round, because it may change."""
     deadline = now() + seconds
-    while size := pods():
+    for size in known_sizes(pods):
         began = now()
         wait = max(0, min(ROUND_SECONDS, deadline - began))
         if size <= number:
