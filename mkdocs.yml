@@ -30,6 +30,7 @@ nav:
       - how-to/cloud-tier.md
       - how-to/work-queue.md
       - how-to/consumer-behind.md
+      - how-to/pause-a-group.md
       - how-to/scale-consumers.md
       - how-to/diskless.md
       - how-to/sql.md

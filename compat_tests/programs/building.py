@@ -20,6 +20,7 @@ Program = Callable[[Sequence[str], int], subprocess.CompletedProcess[str]]
 SECONDS = 100.0
 _SOURCES = Path(__file__).resolve().parent
 _CACHE = _SOURCES.parents[1] / ".cache" / "programs"
+_SPRING = {"org.springframework.kafka:spring-kafka": "4.2.0"}
 _JUNIT = {"org.junit.platform:junit-platform-console-standalone": "1.14.4"}
 
 
@@ -46,14 +47,19 @@ def _process(*command: str) -> Program:
 
 
 def _go(name: str) -> Callable[[], Program]:
+    return lambda: _process(str(go_program(name)))
+
+
+def go_program(name: str) -> Path:
     def build_with_go(where: Path) -> None:
         _run_go(["build", "-tags", name, "-ldflags=-s -w", "-o", str(where), "."], _SOURCES / "go")
 
-    def built() -> Program:
-        sources = sorted((_SOURCES / "go").iterdir())
-        return _process(str(built_once(_CACHE, sources, build_with_go, about=name) / "compat"))
+    return built_once(_CACHE, sorted((_SOURCES / "go").iterdir()), build_with_go, about=name) / "compat"
 
-    return built
+
+def spring_classpath() -> str:
+    home = built_once(_CACHE, (), lambda where: copy_dependencies(where, _SPRING, transitive=True), about=str(_SPRING))
+    return f"{home}/libs/*"
 
 
 def go_test_program(source: Path) -> Path:

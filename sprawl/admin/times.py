@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from typing import Final
@@ -23,6 +24,14 @@ def typed_ms(text: str) -> int:
     `ValueError`.
     """
     return max(0, round(datetime.fromisoformat(text).timestamp() * 1000))
+
+
+def typed_seconds(text: str) -> int:
+    """Parses a duration such as `90s`, `30m`, `1h30m` or `2d`. Raises `ValueError`."""
+    parts = re.fullmatch(r"(?:(\d+)d)?(?:(\d+)h)?(?:(\d+)m(?:in)?)?(?:(\d+)s)?", text.replace(" ", "").lower())
+    if parts is None or not any(map(int, parts.groups("0"))):
+        raise ValueError(f"{text!r} is no duration above 0, such as 90s, 30m, 1h30m or 2d")
+    return sum(int(number) * unit for number, unit in zip(parts.groups("0"), (_DAY, _HOUR, _MINUTE, 1), strict=True))
 
 
 def moment(ms: int) -> datetime:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Annotated
 
 from msgspec import UNSET
 
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.api.group_pauses import NodePauseOrders
 from sprawl.api.problems import Problem
 from sprawl.contract.calls import NodeCall, Row
 from sprawl.contract.cures import CureOptions, CurePlan
@@ -38,7 +40,8 @@ from sprawl.operations.cures import cure_group
 from sprawl.operations.groups import SHARE, GroupMembers, delete_groups, existing_group, group_progress
 from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
-from sprawl.operations.seeking import Aim, plan_seek, seek, targets
+from sprawl.operations.pausing import GroupControl
+from sprawl.operations.seeking import Aim, seek_to
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import may_see_topic
 from sprawl.wire.client import ClientError
@@ -155,14 +158,18 @@ class GroupRoutes(HttpRoutes):
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
         return [RebalanceMember(member.id, member.client, member.host) for member in concerned]
 
-    @route("POST", "/v1/groups/{group}/cures", problems=(404, 409))
+    @route("POST", "/v1/groups/{group}/cures", problems=(404, 409, 501))
     async def cure_group(self, call: ApiCall, group: str, body: CureOptions) -> CurePlan:
         """Plan a cure that a verdict offers, and carry it out. A cure without effect is refused."""
 
         async def rebalance(member_id: str | None) -> None:
             await self._cluster.ask_coordinator(REBALANCE_NOW, RebalanceQuery(group, member_id), call.caller)
 
-        return await cure_group(self._cluster.of(call.caller), group, body, rebalance, execute=not body.plan)
+        work = partial(cure_group, self._cluster.of(call.caller), group, body, rebalance)
+        return await self._control(call, group).move(work, execute=not body.plan, live=body.live and body.moves_offsets)
+
+    def _control(self, call: ApiCall, group: str) -> GroupControl:
+        return GroupControl(self._cluster.of(call.caller), NodePauseOrders(self._cluster, call.caller, group))
 
     @route("GET", "/v1/groups/{group}/seek", problems=(404,))
     async def describe_last_seek(self, call: ApiCall, group: str) -> list[OffsetBeforeSeek]:
@@ -177,9 +184,9 @@ class GroupRoutes(HttpRoutes):
                 rows.append(OffsetBeforeSeek(known.name, partition, None if offset < 0 else offset))
         return sorted(rows, key=lambda row: (row.topic, row.partition))
 
-    @route("POST", "/v1/groups/{group}/seek", problems=(404, 409))
+    @route("POST", "/v1/groups/{group}/seek", problems=(404, 409, 501))
     async def seek_group(self, call: ApiCall, group: str, body: SeekOptions) -> list[SoughtOffset]:
-        """Set the offsets of a group without members, in all partitions of the topics that it has read."""
+        """Set the offsets of a group, in all partitions of the topics that it has read. Members need `live`."""
         cluster = self._cluster.of(call.caller)
         aim = _aim_of(body)
         only = None if body.topic is UNSET else body.topic
@@ -193,9 +200,8 @@ class GroupRoutes(HttpRoutes):
             raise Problem(404, f"group {group} has committed no offsets" + (f" of topic {only}" if only else ""))
         if body.partitions is not UNSET:
             topics = [f"{only}:{','.join(map(str, body.partitions))}"]
-        plan = await plan_seek(cluster, group, topics, aim, share=share)
-        if not body.plan:
-            await seek(cluster, group, targets(plan), share=share)
+        work = partial(seek_to, cluster, group, topics, aim, share=share)
+        plan = await self._control(call, group).move(work, execute=not body.plan, live=body.live)
         return [SoughtOffset(row.topic, row.partition, row.present, row.target, row.lag) for row in plan]
 
 

@@ -15,7 +15,9 @@ from typing import Final
 
 from sprawl.api.asking import ClusterClient
 from sprawl.api.declarations import Caller
+from sprawl.api.group_pauses import NodePauseOrders
 from sprawl.groups.share.assignor import HTTP_MEMBER_PREFIX
+from sprawl.metadata.capabilities import Capability, brokers_without
 from sprawl.operations.errors import ClusterRefusedError, must_succeed
 from sprawl.security.access import Principal
 from sprawl.share.share_partitions import SESSIONLESS_SECONDS
@@ -42,6 +44,7 @@ class QueueMember:
         self.polling: Final = asyncio.Lock()
         """Held by the one waiting request that asks the leaders for records."""
         self.requests = 0
+        self.is_paused = False
         self.used_at = self.created_at = cluster.runtime.clock.monotonic()
         self._cluster = cluster
         self._group_id = group_id
@@ -97,6 +100,14 @@ class QueueMember:
         must_succeed(f"group {self._group_id}", answer)
         self._epoch = answer.member_epoch
         self._interval = min(answer.heartbeat_interval_ms / 1000, SESSIONLESS_SECONDS)
+        if answer.assignment is not None:
+            self.is_paused = not answer.assignment.topic_partitions and await self._is_group_paused()
+
+    async def _is_group_paused(self) -> bool:
+        """Asks the coordinator, because a new member may also lack partitions. Raises `ClusterRefusedError`."""
+        if brokers_without(self._cluster.services.image(), Capability.GROUP_PAUSES):
+            return False
+        return (await NodePauseOrders(self._cluster, self.caller, self._group_id).status()).pause is not None
 
 
 _Subscription = tuple[Principal, str, frozenset[str]]

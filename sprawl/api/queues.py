@@ -98,7 +98,7 @@ class QueueRoutes(HttpRoutes):
         async with self._members.member(
             receiver.call.caller, receiver.group, frozenset(receiver.request.topics)
         ) as member:
-            locked = await self._take(receiver)
+            locked = await self._take(receiver, member)
             if not locked.records:
                 locked = await self._wait(receiver, member, deadline, locked)
         return await self._answer(receiver.call.caller, receiver.quota, receiver.group, locked)
@@ -111,7 +111,7 @@ class QueueRoutes(HttpRoutes):
             check_access(self._cluster.authorizer, receiver.call.caller, Operation.READ, topic(name))
         return [self._cluster.visible.one(receiver.call.caller, name).topic for name in names]
 
-    async def _take(self, receiver: _Receiver) -> LockedRecords:
+    async def _take(self, receiver: _Receiver, member: QueueMember) -> LockedRecords:
         """Locks records as soon as the caller's quotas allow. Raises `Problem`, `ApiError`."""
         await receiver.quota.admit(QuotaKey.REQUEST_TIME)
         await receiver.quota.admit(QuotaKey.FETCHED_BYTES)
@@ -119,6 +119,8 @@ class QueueRoutes(HttpRoutes):
         most_bytes = receiver.quota.most_bytes(PAGE_BYTES)
         while True:
             topics = self._readable_topics(receiver)
+            if member.is_paused:
+                return LockedRecords()
             locked = await self._leaders.take(receiver.call.caller, receiver.group, topics, most, most_bytes)
             receiver.quota.charge_fetch(locked.size)
             if locked.records or not locked.gaps:
@@ -148,7 +150,7 @@ class QueueRoutes(HttpRoutes):
             while not locked.records and seconds_left() > 0:
                 await sleep(min(pause, seconds_left()))
                 pause = min(max(2 * pause, _FIRST_PAUSE), _LONGEST_PAUSE)
-                locked = await self._take(receiver)
+                locked = await self._take(receiver, member)
         finally:
             member.polling.release()
         return locked

@@ -15,7 +15,6 @@ from sprawl.contract.client_facts import CLIENT_FACTS, ClientFactsQuery, ClientN
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.verdicts import GroupMemberChange, Verdict
 from sprawl.events.event_log import EventLog
-from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.health.activity import member_facts
@@ -23,9 +22,9 @@ from sprawl.groups.health.client_index import ClientIndex
 from sprawl.groups.health.facts import BEHIND_SECONDS, GroupEvent, GroupFacts, PartitionLag
 from sprawl.groups.health.judge import GroupJudge
 from sprawl.groups.history import HistoryRecord
+from sprawl.groups.pauses import is_streams
 from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.share.group import ShareGroup
-from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.metadata.image import MetadataImage
 from sprawl.metadata.own_settings import group_settings
@@ -41,7 +40,6 @@ log = logging.getLogger(__name__)
 _GROUPS_PER_TURN: Final = 20
 _HISTORIES_PER_WRITE: Final = 20
 _ANSWER_KEPT_SECONDS: Final = 60.0
-_STREAMS_ASSIGNOR: Final = "stream"
 
 
 class GroupHealth:
@@ -203,8 +201,8 @@ class GroupHealth:
             unanswered=Counter(topic for topic, _ in unknown),
             events=events,
             is_share=is_share,
-            is_streams=isinstance(group, StreamsGroup)
-            or (isinstance(group, ClassicGroup) and group.protocol_name == _STREAMS_ASSIGNOR),
+            is_streams=is_streams(group),
+            pause=self._coordinator.shard_of(name).pauses.of(name),
             chooses_partitions=not is_share and group.protocol_type not in SUBSCRIBING,
             limit_seconds=None if limit_ms < 0 else limit_ms / 1000,
             has_own_limit=MAX_DELAY in own.values,

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from msgspec import Struct
 
-from sprawl.contract.fields import INT32, INT64, OnlyPlan, Spec
+from sprawl.contract.fields import INT32, INT64, Live, OnlyPlan, Spec
 
 
 class CureKind(StrEnum):
@@ -41,6 +41,10 @@ class Cure(Struct, frozen=True, omit_defaults=True):
         wanted = self.kind == CureKind.REJOIN, self.kind == CureKind.REWIND
         return wanted == (self.partition is not None, bool(self.skipped))
 
+    @property
+    def moves_offsets(self) -> bool:
+        return self.kind in (CureKind.RESUME, CureKind.REWIND)
+
     def command(self, group: str) -> str:
         """Returns the command that shows the plan."""
         words = ["sprawl-admin", "group", "cure", group, self.kind, "--topic", self.topic]
@@ -53,6 +57,7 @@ class Cure(Struct, frozen=True, omit_defaults=True):
 
 class CureOptions(Cure, frozen=True):
     plan: OnlyPlan = False
+    live: Live = False
 
 
 class CuredPartition(Struct, frozen=True):

@@ -46,6 +46,7 @@ class Spec:
 Omittable: TypeAlias = T | UnsetType
 """A field that JSON leaves out while its value is `msgspec.UNSET`."""
 OnlyPlan = Annotated[bool, "True: only return what would change."]
+Live = Annotated[bool, "Pause the running members for the move. The answer may take a minute."]
 
 
 def or_none(value: Omittable[T]) -> T | None:

@@ -9,7 +9,7 @@ from uuid import UUID
 from msgspec import UNSET, Struct, field
 
 from sprawl.contract.calls import NodeCall, NoQuery
-from sprawl.contract.fields import INT64, Omittable, OnlyPlan, Spec
+from sprawl.contract.fields import INT64, Live, Omittable, OnlyPlan, Spec
 from sprawl.contract.partitions import NamedPartition
 from sprawl.contract.verdicts import GroupMemberChange, Verdict
 
@@ -164,6 +164,7 @@ class SeekOptions(Struct, omit_defaults=True):
     time: Annotated[Omittable[int], "With `time`: milliseconds since 1970.", Spec(0, INT64)] = UNSET
     topic: Annotated[Omittable[str], "Only this topic. Default: all topics that the group has read."] = UNSET
     plan: OnlyPlan = False
+    live: Live = False
 
 
 class PlannedOffset(NamedPartition):

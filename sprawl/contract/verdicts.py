@@ -17,6 +17,7 @@ class VerdictKind(StrEnum):
     IDLE = "idle"
     CATCHING_UP = "catching-up"
     PAUSED = "paused"
+    PAUSED_BY_OPERATOR = "paused-by-operator"
     UNKNOWN = "unknown"
     """Facts are missing, or fit no cause."""
     OPEN_TRANSACTION = "open-transaction"

@@ -8,6 +8,8 @@ Groups whose members heartbeat are in `consumer/`, `share/` and `streams/`. They
 (`state_records.py`), how they follow topics (`subscribed_topics.py`) and settings (`membership.py`), and how shells
 decide on them (`heartbeat_groups.py`, `group_tasks.py`).
 
+`pauses.py` lets an operator take all partitions from the running members of a group.
+
 `shard.py` holds the state of one `__consumer_offsets` partition. `coordinator_shard.py` is the asyncio shell around it,
 which `sprawl.coordinators` loads, runs and ends. `coordinator.py` is the interface that the request handlers call, and
 `service.py` puts all of it together.

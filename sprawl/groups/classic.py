@@ -167,6 +167,10 @@ class ClassicGroup:
             and not any(self._outbox.open_purposes())
         )
 
+    def awaits_sync(self, member_id: str) -> bool:
+        """Returns True if the member has not asked for its assignment of this generation."""
+        return member_id in self._rebalance.pending_sync
+
     def tombstone_written(self) -> None:
         """Notes that the log holds no record of this group any more."""
         self._rebalance.stored = None

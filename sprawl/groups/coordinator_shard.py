@@ -11,12 +11,13 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import islice
 from typing import Final, TypeVar
 from uuid import UUID
 
+from sprawl.contract.fields import with_fields
 from sprawl.coordinators.journal import CoordinatorJournal
 from sprawl.groups.added_partitions import RecentAdditions, StartPositions
 from sprawl.groups.classic import ClassicGroup
@@ -27,7 +28,9 @@ from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, encode
+from sprawl.groups.pause_shell import GroupPauseShell
+from sprawl.groups.pauses import check_late_commit
+from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode
 from sprawl.groups.requests import (
     NO_MEMBER,
     Answer,
@@ -42,13 +45,14 @@ from sprawl.groups.requests import (
     Ticket,
     WriteId,
 )
-from sprawl.groups.saved_offsets import SavedOffsetRecord, SavedPlace, SaveReason
+from sprawl.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import EPOCH_RECORDS, AnyGroup, G, Shard
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share_shell import ShareCoordinators, ShareGroupShell
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams_shell import StreamsGroupShell
+from sprawl.groups.subscription import NO_PARTITIONS
 from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage
@@ -135,6 +139,13 @@ class GroupCoordinatorShard:
         """Serves the share groups (KIP-932)."""
         self.streams: Final = StreamsGroupShell(runtime, self._shard, journal, image, self.give_way)
         """Serves the streams groups (KIP-1071)."""
+        self.pauses: Final = GroupPauseShell(
+            runtime.clock,
+            self._shard,
+            settings.offsets_retention_ms,
+            self._write_found,
+            lambda group_id, reason: self.rebalance(group_id, None, reason),
+        )
         self._ended = False
         self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[Answer]]] = {}
         self._last_ticket = 0
@@ -176,6 +187,8 @@ class GroupCoordinatorShard:
                     self.shares.restored(group)
                 case StreamsGroup():
                     self.streams.restored(group)
+        for group_id in self._shard.pauses:
+            self.pauses.follow(group_id)
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         return self._shard.snapshot()
@@ -190,6 +203,7 @@ class GroupCoordinatorShard:
         self.consumers.end()
         self.shares.end()
         self.streams.end()
+        self.pauses.end()
         assert not self._tickets, "a request was left without an answer"
 
     # Members
@@ -216,6 +230,8 @@ class GroupCoordinatorShard:
         if consumers is not None:
             return self.consumers.sync(consumers, request)
         group = self._group(group_id)
+        if self.pauses.of(group_id) is not None and request.member_id == group.leader:
+            request = replace(request, assignments=tuple((member.member_id, NO_PARTITIONS) for member in group.members))
         return await self._submit(SyncAnswer, group, lambda ticket: group.sync(ticket, request, self._now()))
 
     async def leave(self, group_id: str, leaving: tuple[Leaving, ...]) -> LeaveAnswer:
@@ -282,8 +298,9 @@ class GroupCoordinatorShard:
     ) -> Commit:
         """Raises `ApiError`."""
         apply = partial(self._apply, records, producer)
-        if self.consumers.is_changing(group_id) or self.streams.is_changing(group_id):
-            # The change may fence this member, and give its partitions to one that then reads the offsets.
+        if self.consumers.is_changing(group_id) or self.streams.is_changing(group_id) or group_id in self._shard.pauses:
+            # A change may fence this member, and give its partitions to one that then reads the offsets. In a pause,
+            # the offsets may be about to move.
             return self._journal.put_built(build, apply, producer)
         return self._journal.put(build(), apply, producer)
 
@@ -308,6 +325,24 @@ class GroupCoordinatorShard:
             self._arm(group)
         elif epoch >= 0:
             raise ApiError(missing, f"group {group_id!r} does not exist: join first")
+        if group is not None and group_id in self._shard.pauses:
+            check_late_commit(group, self._shard.pauses[group_id], member_id, transactional=transactional)
+
+    async def move_paused(self, group_id: str, offsets: Offsets) -> None:
+        """Sets the offsets of a paused group, all or none. `NO_OFFSET` deletes one. Raises `ApiError`."""
+
+        def find() -> Iterator[GroupsRecord]:
+            self.pauses.check_still(group_id)
+            stored = self._shard.pauses[group_id]
+            wanted = {at: None if new.offset == NO_OFFSET else new for at, new in offsets.items()}
+            is_there = all(self.committed(group_id, at) == (new and new.offset) for at, new in wanted.items())
+            yield PauseRecord(group_id, with_fields(stored, has_moved=True))
+            yield from self._shard.displaced_by(group_id, offsets, self._image())
+            if not is_there:  # a repeated move must keep the offsets for an undo
+                yield from self._shard.before_seek(group_id, offsets)
+            yield from (OffsetRecord(group_id, at.topic, at.partition, new) for at, new in wanted.items())
+
+        await self._write_found(find)
 
     def end_transaction(self, end: TransactionEnd) -> Commit:
         """Writes a transaction marker, which commits or drops the pending offsets of a producer."""
@@ -441,7 +476,7 @@ class GroupCoordinatorShard:
         await self._write_found(lambda: self._shard.deletion_of(group_id))
         log.info("group %s: deleted", group_id)
 
-    async def rebalance(self, group_id: str, member_id: str | None) -> None:
+    async def rebalance(self, group_id: str, member_id: str | None, reason: str = "an operator asked for it") -> None:
         """Lets the members get their partitions anew. A named member is removed, and must join again. Raises
         `ApiError`."""
         group = self._shard.groups.get(group_id)
@@ -453,7 +488,7 @@ class GroupCoordinatorShard:
             )
             await shell.rebalance(group_id, member_id)
         elif member_id is None:
-            self._carry_out(group, group.rebalance("an operator asked for it", self._now()))
+            self._carry_out(group, group.rebalance(reason, self._now()))
         else:
             answer = await self.leave(group_id, (Leaving(member_id, None, "removed by an operator"),))
             if answer.error is not ErrorCode.NONE:
@@ -582,6 +617,8 @@ class GroupCoordinatorShard:
                 self._shard.apply_saved(record)
             elif isinstance(record, HistoryRecord):
                 self._shard.apply_history(record)
+            elif isinstance(record, PauseRecord):
+                self.pauses.apply(record)
             elif isinstance(record, GroupRecord) and record.stored is None:
                 self._end_deleted(record.group_id, now)
             elif isinstance(record, EPOCH_RECORDS) and record.value is None:

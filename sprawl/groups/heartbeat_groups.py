@@ -134,6 +134,7 @@ class HeartbeatGroups(Generic[H]):
         waiting, group = self._waiting.pop(group_id), self._find(group_id)
         before: Iterable[GroupsRecord]
         draft, before = self._new_group(group_id) if group is None else (group.draft(), ())
+        draft.membership.is_paused = self._shard.is_paused(group_id)
         waiting.draft = draft
         for request in waiting.requests:
             try:

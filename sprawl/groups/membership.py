@@ -70,6 +70,8 @@ class GroupMembership(Generic[S, C]):
         """Sessions and timeouts of members."""
         self.records: list[Any] = []
         """The records decided on, in their order."""
+        self.is_paused = False
+        """Set for each draft. Members then get no partitions, but the target assignment stays."""
         self._seen: Mapping[str, TopicImage] | None = None
         """The cluster's topics when the group last looked for changes."""
 

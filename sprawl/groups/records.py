@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final
+from typing import Final, TypeVar
 from uuid import UUID
 
 import msgspec
 
+from sprawl.contract.pauses import GroupPause
 from sprawl.groups.consumer.records import CONSUMER_FORMATS, ConsumerGroupRecord, TargetRecord
 from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.offsets import UNKNOWN_TOPIC_ID, CommittedOffset, OffsetOrigin
@@ -39,6 +40,7 @@ from sprawl_protocol.message import (
 )
 from sprawl_protocol.primitives import Buffer
 
+T = TypeVar("T")
 TOPIC: Final = "__consumer_offsets"
 
 
@@ -74,6 +76,26 @@ class GroupHistoryKey(StoredRecord, versions="1001", flexible="none"):
     """Sprawl's own kind of record. Its value is a `GroupHistory` as JSON."""
 
     group: str = field(string, default="")
+
+
+class GroupPauseKey(StoredRecord, versions="1002", flexible="none"):
+    """Sprawl's own kind of record. Its value is a `StoredPause` as JSON."""
+
+    group: str = field(string, default="")
+
+
+class StoredPause(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`pauses.py` describes its states."""
+
+    pause: GroupPause
+    move_id: str = ""
+    """Empty for the pause of an operator."""
+    has_moved: bool = False
+    resumed_ms: int | None = None
+
+    @property
+    def is_paused(self) -> bool:
+        return self.resumed_ms is None
 
 
 class GroupMetadataKey(StoredRecord, versions="2", flexible="none"):
@@ -115,9 +137,15 @@ class GroupRecord:
     """None deletes the group."""
 
 
+@dataclass(frozen=True, slots=True)
+class PauseRecord:
+    group_id: str
+    stored: StoredPause | None
+
+
 StateRecord = ConsumerGroupRecord | ShareGroupRecord | StreamsGroupRecord
 """A part of the state of a group whose members heartbeat."""
-GroupsRecord = OffsetRecord | SavedOffsetRecord | HistoryRecord | GroupRecord | StateRecord
+GroupsRecord = OffsetRecord | SavedOffsetRecord | HistoryRecord | PauseRecord | GroupRecord | StateRecord
 
 _STATES: Final = RecordFormats[StateRecord](*CONSUMER_FORMATS, *SHARE_FORMATS, *STREAMS_FORMATS)
 
@@ -125,6 +153,7 @@ _OFFSET_KEYS: Final = (0, 1)
 _GROUP_KEY: Final = 2
 SAVED_OFFSET_KEY: Final = 1000
 HISTORY_KEY: Final = 1001
+PAUSE_KEY: Final = 1002
 _OFFSET_KEY_WRITTEN: Final = 1
 _OFFSET_VALUE_WRITTEN: Final = 4
 """The first version with a topic id; Kafka reads it since 3.5 (KIP-915)."""
@@ -147,6 +176,9 @@ def encode(record: GroupsRecord) -> KeyValue:
     if isinstance(record, HistoryRecord):
         value = None if record.history is None else msgspec.json.encode(record.history)
         return GroupHistoryKey(group=record.group_id).stored(HISTORY_KEY), value
+    if isinstance(record, PauseRecord):
+        value = None if record.stored is None else msgspec.json.encode(record.stored)
+        return GroupPauseKey(group=record.group_id).stored(PAUSE_KEY), value
     if isinstance(record, TargetRecord | StreamsTargetRecord) and record.encoded is not None:
         return record.encoded
     if not isinstance(record, GroupRecord):
@@ -180,17 +212,17 @@ def decode(key: bytes, value: bytes | None) -> GroupsRecord | None:
     if kind == SAVED_OFFSET_KEY:
         return _decode_saved(SavedOffsetKey.restore(key, kind), value)
     if kind == HISTORY_KEY:
-        return HistoryRecord(
-            GroupHistoryKey.restore(key, kind).group, None if value is None else _decode_history(value)
-        )
+        return HistoryRecord(GroupHistoryKey.restore(key, kind).group, _decode_json(value, GroupHistory, "history"))
+    if kind == PAUSE_KEY:
+        return PauseRecord(GroupPauseKey.restore(key, kind).group, _decode_json(value, StoredPause, "pause"))
     return _STATES.decode(kind, key, value) if kind in _STATES else None
 
 
-def _decode_history(value: bytes) -> GroupHistory:
+def _decode_json(value: bytes | None, kind: type[T], noun: str) -> T | None:
     try:
-        return msgspec.json.decode(value, type=GroupHistory)
+        return None if value is None else msgspec.json.decode(value, type=kind)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as problem:
-        raise ProtocolError(f"the history of a group is damaged: {problem}") from None
+        raise ProtocolError(f"the {noun} of a group is damaged: {problem}") from None
 
 
 def _decode_saved(key: SavedOffsetKey, value: bytes | None) -> SavedOffsetRecord | None:

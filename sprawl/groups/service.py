@@ -18,7 +18,7 @@ from sprawl.coordinators.topic import CoordinatorNode, CoordinatorTopic
 from sprawl.groups.added_partitions import RecentAdditions
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
-from sprawl.groups.records import HISTORY_KEY, SAVED_OFFSET_KEY
+from sprawl.groups.records import HISTORY_KEY, PAUSE_KEY, SAVED_OFFSET_KEY
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share_shell import ShareCoordinators
 from sprawl.internal_topics.keyed_log import KeyedLog
@@ -81,14 +81,14 @@ class GroupService:
     def records(self) -> Iterator[tuple[int, int, list[tuple[bytes, bytes]]]]:
         """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node.
 
-        Leaves out saved offsets and histories, because a restored cluster has nothing to undo, and new consumers.
+        Leaves out saved offsets, histories and pauses: a restored cluster has nothing to undo, and new consumers.
         """
         for led, shard in self.topic.led.loaded():
             snapshot_records = (record for chunk in shard.snapshot() for record in chunk)
             live = [
                 (key, value)
                 for key, value in snapshot_records
-                if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY)
+                if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
             ]
             yield led.partition, led.epoch, live
 

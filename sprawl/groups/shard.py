@@ -27,13 +27,23 @@ from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition, TransactionalOffsets
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.rebalance_history import RebalanceHistory
-from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, StateRecord, decode, encode
+from sprawl.groups.records import (
+    GroupRecord,
+    GroupsRecord,
+    OffsetRecord,
+    PauseRecord,
+    StateRecord,
+    StoredPause,
+    decode,
+    encode,
+)
 from sprawl.groups.requests import Instant, StoredGroup
 from sprawl.groups.retention_waits import is_awaited
 from sprawl.groups.saved_offsets import NO_OFFSET, SavedOffsetRecord, SavedPlace, SaveReason
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.records import ShareEpochRecord, ShareGroupRecord
+from sprawl.groups.state_records import put_or_delete
 from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.streams.records import StreamsEpochRecord, StreamsGroupRecord
 from sprawl.internal_topics.keyed_log import KeyValue
@@ -64,6 +74,7 @@ class Shard:
         self._offsets: dict[str, GroupOffsets] = {}
         self._saved: dict[str, dict[SavedPlace, CommittedOffset]] = {}
         self.verdict_histories: dict[str, GroupHistory] = {}
+        self.pauses: dict[str, StoredPause] = {}
         self._transactional = TransactionalOffsets()
         self._tentative: set[str] = set()
         """Groups that were created for a JoinGroup and are not in the log yet."""
@@ -93,6 +104,8 @@ class Shard:
             self.apply_saved(record)
         elif isinstance(record, HistoryRecord):
             self.apply_history(record)
+        elif isinstance(record, PauseRecord):
+            self.apply_pause(record)
         elif record is not None:
             self._replay_modern(record)
         return record is not None
@@ -180,6 +193,9 @@ class Shard:
     def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
         return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
 
+    def is_paused(self, group_id: str) -> bool:
+        return group_id in self.pauses and self.pauses[group_id].is_paused
+
     def pending_offsets(self, group_id: str) -> Set[TopicNamePartition]:
         """Returns the partitions whose offsets were committed in a transaction that is still open."""
         return self._transactional.partitions(group_id)
@@ -215,6 +231,9 @@ class Shard:
             self.verdict_histories.pop(record.group_id, None)
         else:
             self.verdict_histories[record.group_id] = record.history
+
+    def apply_pause(self, record: PauseRecord) -> None:
+        put_or_delete(self.pauses, record.group_id, record.stored)
 
     def _keep_offsets(self, group_id: str, now: Instant) -> None:
         """Creates a classic group for offsets that belong to no group."""
@@ -334,7 +353,14 @@ class Shard:
             members = len(group.members)
             raise ApiError(ErrorCode.NON_EMPTY_GROUP, f"group {group_id!r} has {members} members: stop them first")
         unsaved = (SavedOffsetRecord(group_id, place, None) for place in self._saved.get(group_id, ()))
-        return [*unsaved, *self._without_offsets(group_id), *self._without_history(group_id), *_tombstones(group)]
+        unpaused = [PauseRecord(group_id, None)] if group_id in self.pauses else []
+        return [
+            *unsaved,
+            *unpaused,
+            *self._without_offsets(group_id),
+            *self._without_history(group_id),
+            *_tombstones(group),
+        ]
 
     def _without_history(self, group_id: str) -> list[GroupsRecord]:
         return [HistoryRecord(group_id, None)] if group_id in self.verdict_histories else []
@@ -354,11 +380,11 @@ class Shard:
     ) -> Iterator[tuple[TopicNamePartition, int]]:
         """Yields the partitions whose offsets expire, each with its time.
 
-        An offset does not expire while an open transaction has another one for its partition, or while its topic waits
-        for the group. The progress of a delay topic never does, because its records may wait for years.
+        An offset does not expire while an open transaction has another one for its partition, while its topic waits
+        for the group, or in a pause. The progress of a delay topic never does, because its records may wait for years.
         """
         group, offsets = self.that_commits(group_id), self.offsets(group_id)
-        if group is None or group_id.startswith(PROGRESS_GROUP):
+        if group is None or group_id.startswith(PROGRESS_GROUP) or group_id in self.pauses:
             return iter(())
         if isinstance(group, ClassicGroup):
             times = offsets.expiries(group, retention_ms)
@@ -374,7 +400,7 @@ class Shard:
         """Returns tombstones for at most `most` expired offsets, and for a group that is empty and keeps no offsets."""
         offsets, pending = self.offsets(group_id), self.pending_offsets(group_id)
         group = self.that_commits(group_id)
-        if group is None:
+        if group is None or group_id in self.pauses:
             return []
         times = self.expiries(group_id, retention_ms, image)
         expired = islice((at for at, at_ms in times if at_ms <= now.wall_ms), most)
@@ -481,7 +507,7 @@ class Shard:
         return in_chunks(self._parts())
 
     def _parts(self) -> Iterator[Sequence[KeyValue]]:
-        for group_id in tuple({**self.groups, **self._offsets, **self._saved}):
+        for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
             group = self.groups.get(group_id)
             if isinstance(group, ConsumerGroup):
                 yield from self._consumer_parts(group.state)
@@ -514,6 +540,8 @@ class Shard:
                     yield OffsetRecord(group_id, topic, partition, committed)
         if group_id in self.verdict_histories:
             yield HistoryRecord(group_id, self.verdict_histories[group_id])
+        if group_id in self.pauses:
+            yield PauseRecord(group_id, self.pauses[group_id])
         for place in tuple(self._saved.get(group_id, ())):
             committed = self._saved.get(group_id, {}).get(place)
             if committed is not None:

@@ -123,12 +123,18 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
     # Administration
 
     async def reset_offsets(
-        self, group_id: str, offsets: Mapping[TopicIdPartition, int]
+        self,
+        group_id: str,
+        offsets: Mapping[TopicIdPartition, int],
+        check: Callable[[ShareGroup], None] = ShareGroup.must_be_empty,
     ) -> Mapping[TopicIdPartition, ApiError | None]:
-        """Sets start offsets, also of a group that does not exist yet. Raises `ApiError` NON_EMPTY_GROUP."""
-        image = self._image()
-        epoch = await self._submit(group_id, lambda draft: draft.reset_offsets(offsets, self._now(), image))
-        return await self._store_offsets(group_id, epoch, offsets)
+        """Sets start offsets, also of a group that does not exist yet. `check` raises `ApiError` if members read."""
+
+        def decide(draft: ShareGroup) -> int:
+            check(draft)
+            return draft.reset_offsets(offsets, self._now(), self._image())
+
+        return await self._store_offsets(group_id, await self._submit(group_id, decide), offsets)
 
     async def delete_offsets(self, group_id: str, topic_ids: frozenset[UUID]) -> Mapping[UUID, ApiError | None]:
         """Deletes the states of topics. Returns the result for each topic that had one. Raises `ApiError`."""

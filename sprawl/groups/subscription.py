@@ -25,6 +25,9 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.messages.embedded import read_embedded
 
 CONSUMER_PROTOCOL_TYPE: Final = "consumer"
+STREAMS_ASSIGNOR: Final = "stream"
+NO_PARTITIONS: Final = bytes(10)
+"""An assignment of version 0, without topics and user data. Some clients fail at an assignment without any bytes."""
 SUBSCRIBING: Final = frozenset({CONSUMER_PROTOCOL_TYPE, "streams"})
 """Protocol types of groups that read all partitions of their topics."""
 

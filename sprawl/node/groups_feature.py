@@ -35,6 +35,7 @@ from sprawl.handlers.transactional_offsets import TransactionalOffsetHandlers
 from sprawl.internal_topics.common_topic import NodeLane
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.group_pauses import GroupPauseCalls
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
@@ -90,6 +91,7 @@ class GroupsFeature(NodeFeature):
         metadata.calls.serve(REBALANCES, self._rebalances)
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
+        GroupPauseCalls(node, metadata, self.service.coordinator, shares.partitions.reload).serve()
 
     async def _commit_times(self, requester: Requester, query: OneGroup) -> list[CommitTime]:
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))

@@ -113,5 +113,5 @@ class ClusterQueries(Protocol):
 
 
 class HttpQueries(ClusterQueries, Protocol):
-    async def http(self, method: str, path: str, *, answer: type[T]) -> T:
+    async def http(self, method: str, path: str, body: object = None, *, answer: type[T]) -> T:
         """Asks the HTTP API of any node."""

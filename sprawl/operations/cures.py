@@ -21,6 +21,7 @@ from sprawl.operations.disks import disks_of
 from sprawl.operations.errors import CONFLICT, DENIED, NOT_FOUND, UNHEALTHY, USAGE, ClusterRefusedError
 from sprawl.operations.groups import SHARE, GroupMembers, committed, existing_group
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, leaders_of, offsets_at
+from sprawl.operations.pausing import LIVE_EFFECT, LiveMove
 from sprawl.operations.seeking import seek
 from sprawl.operations.skipping import STOP_FIRST
 
@@ -32,7 +33,13 @@ _Planned = tuple[CurePlan, Callable[[], Awaitable[None]]]
 
 
 async def cure_group(
-    cluster: ClusterQueries, group: str, cure: Cure, rebalance: Rebalancing, *, execute: bool
+    cluster: ClusterQueries,
+    group: str,
+    cure: Cure,
+    rebalance: Rebalancing,
+    *,
+    execute: bool,
+    live: LiveMove | None = None,
 ) -> CurePlan:
     """Returns the plan, and carries it out. Raises `ClusterRefusedError`, also if the cure can have no effect."""
     if not cure.has_its_fields:
@@ -41,7 +48,7 @@ async def cure_group(
     if members.type == SHARE:
         raise _no_effect(f"{group} is a share group, which has neither committed offsets nor owners of partitions")
     commits = {part: offset for part, offset in (await _commits(cluster, group)).items() if part[0] == cure.topic}
-    planner = _CurePlanner(cluster, group, cure, members, commits)
+    planner = _CurePlanner(cluster, group, cure, members, commits, live)
     match CureKind(cure.kind):
         case CureKind.KEEP:
             plan, change = await planner.keep()
@@ -87,7 +94,13 @@ class _CurePlanner:
     """Each public method returns a plan, and the function that carries the plan out."""
 
     def __init__(
-        self, cluster: ClusterQueries, group: str, cure: Cure, members: GroupMembers, commits: Mapping[Partition, int]
+        self,
+        cluster: ClusterQueries,
+        group: str,
+        cure: Cure,
+        members: GroupMembers,
+        commits: Mapping[Partition, int],
+        live: LiveMove | None,
     ) -> None:
         """`commits` are the group's offsets in the cure's topic."""
         self._cluster = cluster
@@ -95,6 +108,7 @@ class _CurePlanner:
         self._cure = cure
         self._members = members
         self._commits = commits
+        self._live = live
 
     async def keep(self) -> _Planned:
         group, topic = self._group, self._cure.topic
@@ -176,10 +190,14 @@ class _CurePlanner:
             f"read after later records of their keys: {sum(row.reordered for row in rows):,} offsets",
             "other partitions stay as they are, and `group seek --undo` moves the group back",
         ]
-        obstacle = None if self._members.nobody else f"{self._group} has members: {STOP_FIRST}"
+        if self._live is not None:
+            effects.append(LIVE_EFFECT)
+        obstacle = (
+            None if self._members.nobody or self._live is not None else f"{self._group} has members: {STOP_FIRST}"
+        )
         plan = CurePlan(f"move {self._group} {aim}, in these partitions", effects, rows, obstacle)
         targets = {(row.topic, row.partition): row.target for row in rows if row.target is not None}
-        return plan, partial(seek, self._cluster, self._group, targets)
+        return plan, partial(seek, self._cluster, self._group, targets, live=self._live)
 
     async def rejoin(self, rebalance: Rebalancing) -> _Planned:
         cluster, topic, index = self._cluster, self._cure.topic, self._cure.partition

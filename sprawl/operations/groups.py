@@ -338,7 +338,8 @@ async def refuse_if_busy(cluster: ClusterQueries, name: str) -> int:
     coordinator = await cluster.coordinator(name)
     group = await membership(cluster, name, coordinator)
     if not group.nobody:
-        message = f"group {name} is {group.state}: stop its members first, because they keep their positions in memory"
+        message = f"group {name} is {group.state}: stop its members first, or add --live"
+        message += ", because they keep their positions in memory"
         raise ClusterRefusedError(message, CONFLICT, code=ErrorCode.NON_EMPTY_GROUP)
     return coordinator
 

@@ -1,4 +1,4 @@
-"""Plans and commits new offsets for a group without members, and deletes offsets.
+"""Plans and commits new offsets for a group without members, or with `live` for a paused one, and deletes offsets.
 
 A share group has start offsets instead of committed ones. Callers say which kind they mean (`share`), because the first
 offsets create a group.
@@ -17,6 +17,7 @@ from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.errors import NOT_FOUND, USAGE, ClusterRefusedError, must_all_succeed, must_succeed
 from sprawl.operations.groups import committed, refuse_if_busy, share_offsets
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition, by_topic, leaders_of, offsets_at
+from sprawl.operations.pausing import LiveMove
 from sprawl_protocol.messages import (
     AlterShareGroupOffsetsRequest,
     AlterShareGroupOffsetsRequestPartition,
@@ -105,11 +106,30 @@ async def plan_seek(
     return rows
 
 
+async def seek_to(
+    cluster: ClusterQueries,
+    group: str,
+    topics: Sequence[str],
+    aim: Aim,
+    *,
+    share: bool,
+    execute: bool,
+    live: LiveMove | None,
+) -> list[PlannedOffset]:
+    """Plans new offsets, and sets them. Raises `ClusterRefusedError`."""
+    plan = await plan_seek(cluster, group, topics, aim, share=share)
+    if execute:
+        await seek(cluster, group, targets(plan), share=share, live=live)
+    return plan
+
+
 def targets(plan: Iterable[PlannedOffset | UndoneOffset]) -> dict[Partition, int]:
     return {(row.topic, row.partition): row.target for row in plan if row.target is not None}
 
 
-async def undo_seek(cluster: HttpQueries, group: str, *, execute: bool) -> list[UndoneOffset]:
+async def undo_seek(
+    cluster: HttpQueries, group: str, *, execute: bool, live: LiveMove | None = None
+) -> list[UndoneOffset]:
     """Plans the offsets that a group had before its last seek, and sets them. Raises `ClusterRefusedError`."""
     saved = await cluster.http("GET", f"/v1/groups/{quote(group, safe='')}/seek", answer=list[OffsetBeforeSeek])
     if not saved:
@@ -120,7 +140,9 @@ async def undo_seek(cluster: HttpQueries, group: str, *, execute: bool) -> list[
         before_seek = former[row.topic, row.partition]
         target, lag = (None, None) if before_seek is None else (row.target, row.lag)
         rows.append(UndoneOffset(row.id, row.topic, row.partition, row.present, target, lag, before_seek))
-    if execute:
+    if execute and live is not None:
+        await live({(row.topic, row.partition): row.target for row in rows})
+    elif execute:
         await refuse_if_busy(cluster, group)
         if without_offset := [part for part, offset in former.items() if offset is None]:
             results = await forget(cluster, group, without_offset)
@@ -146,8 +168,18 @@ async def named_partitions(cluster: ClusterQueries, topics: Sequence[str]) -> li
     return [(name, index) for name, index in there if (some := wanted[name]) is None or index in some]
 
 
-async def seek(cluster: ClusterQueries, group: str, offsets: Mapping[Partition, int], *, share: bool = False) -> None:
+async def seek(
+    cluster: ClusterQueries,
+    group: str,
+    offsets: Mapping[Partition, int],
+    *,
+    share: bool = False,
+    live: LiveMove | None = None,
+) -> None:
     """Sets a group's offsets. Raises `ClusterRefusedError`, also if the group has members."""
+    if live is not None:
+        await live(offsets)
+        return
     coordinator = await refuse_if_busy(cluster, group)
     results: list[tuple[str, Any]]
     if share:

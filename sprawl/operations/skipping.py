@@ -13,6 +13,7 @@ from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, PARTIAL, USAGE, ClusterRefusedError
 from sprawl.operations.groups import SHARE, committed, existing_group
 from sprawl.operations.offsets import EARLIEST, Partition, leaders_of, offsets_at
+from sprawl.operations.pausing import LiveMove
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_reading import Reader
 from sprawl.operations.record_writing import Writer
@@ -21,7 +22,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record
 
 MOST_SKIPPED: Final = 1000
-STOP_FIRST: Final = "stop its consumers first, because a running consumer keeps its position in memory"
+STOP_FIRST: Final = "stop its consumers first, or add --live, because a running consumer keeps its position in memory"
 _HEADER: Final = "__dlq.errors."
 """Prefix of the headers of KIP-1191, which `topic redrive` reads."""
 
@@ -35,6 +36,7 @@ async def skip_records(
     *,
     execute: bool,
     offset: int | None = None,
+    live: LiveMove | None = None,
 ) -> list[SkippedRecord]:
     """Returns a row for each of the next `count` records of a group in a partition such as `orders:0`.
 
@@ -56,12 +58,12 @@ async def skip_records(
     if offset is not None:
         records = _up_to(offset, records, is_copied=letters is not None)
     if execute:
-        if not members.nobody:
+        if live is None and not members.nobody:
             raise ClusterRefusedError(f"group {group} has members: {STOP_FIRST}", CONFLICT)
         if letters is not None:
             await Writer(cluster, letters, Codec.NONE).write([_letter(group, part, record) for record in records])
         try:
-            await seek(cluster, group, {part: records[-1].offset + 1})
+            await seek(cluster, group, {part: records[-1].offset + 1}, live=live)
         except ClusterRefusedError as problem:
             if letters is None:
                 raise

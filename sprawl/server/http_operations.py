@@ -15,6 +15,7 @@ from sprawl.api.declarations import HttpOperation
 from sprawl.api.delays import DelayRoutes
 from sprawl.api.deleted_topics import DeletedTopicRoutes
 from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
+from sprawl.api.group_pauses import PauseRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
 from sprawl.api.http_logins import HttpLogins
@@ -58,6 +59,7 @@ ROUTES: Final = (
     SchemaRefusalRoutes,
     DelayRoutes,
     GroupRoutes,
+    PauseRoutes,
     QueueRoutes,
     NodeRoutes,
     DiagnosisRoutes,

@@ -138,6 +138,11 @@ class SharePartitions:
     def of_group(self, group_id: str) -> list[LedSharePartition]:
         return [share for key, share in self._led.items() if key.group_id == group_id]
 
+    def reload(self, group_id: str) -> None:
+        """Lets the next requests read the group's stored states, because an administrator has moved the group."""
+        for share in self.of_group(group_id):
+            self._drop(share)
+
     def stuck(self) -> dict[tuple[str, str, int], StuckKey]:
         """Returns the keys that keep groups from further records, by group, topic and partition."""
         return {

@@ -32,6 +32,7 @@ NOT_RUN = {
 
 ELSEWHERE = {
     "docs/testing.md": "tests/testing/test_plugin.py runs this page",
+    "docs/how-to/pause-a-group.md": "takes running consumers: compat_tests/programs/test_pauses.py",
 }
 """Whole pages."""
 
@@ -72,6 +73,7 @@ IN_TURN = (
 """Pages that a reader follows one after the other, with one data directory and without any other set-up."""
 
 NOT_IN_TURN = {
+    "docs/how-to/pause-a-group.md": "takes running consumers",
     "docs/how-to/compose.md": "takes containers",
     "docs/how-to/from-kafka.md": "takes another Kafka cluster",
     "docs/how-to/load-balancer.md": "sets up other machines",

@@ -142,6 +142,13 @@ class PretendedCluster:
             "/v1/groups/{id}/lag": self._lag,
             "/v1/groups/{id}/lag/history": self._lag_history,
             "/v1/groups/{id}/member-changes": lambda id: [],
+            "/v1/groups/{id}/pause": lambda id: {
+                "group": id,
+                "pause": None,
+                "members": 0,
+                "holders": [],
+                "open_offsets": 0,
+            },
             "/v1/groups/{id}/rebalances": self._rebalances,
             "/v1/groups/{id}/deliveries": self._deliveries,
             "/v1/doctor": lambda checks="all": [],

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand"
+	"os"
 	"sort"
 	"time"
 
@@ -24,7 +25,7 @@ func main() {
 		"join-and-leave": joinAndLeave, "static-membership": staticMembership, "committed": committed,
 		"admin-topics": adminTopics, "admin-configs": adminConfigs, "admin-records": adminRecords,
 		"admin-groups": adminGroups, "admin-cluster": adminCluster, "errors": failures,
-		"transactions": transactions,
+		"transactions": transactions, "members": members,
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 60*time.Second)
 	defer cancel()
@@ -383,4 +384,25 @@ func failures(ctx context.Context) {
 	r := client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().At(99)}}), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
 	defer r.Close()
 	expect(r.PollFetches(ctx).Err(), kerr.OffsetOutOfRange)
+}
+
+// members runs three members until it is killed, and prints the partition and the offset of each record.
+func members(context.Context) {
+	for number := 0; number < 3; number++ {
+		// The default commit at a revocation leaves out the last poll.
+		commit := func(ctx context.Context, c *kgo.Client, _ map[string][]int32) {
+			if err := c.CommitUncommittedOffsets(ctx); err != nil {
+				fmt.Fprintln(os.Stderr, err)
+			}
+		}
+		c := reader(kgo.ConsumerGroup(topic), kgo.HeartbeatInterval(300*time.Millisecond), kgo.BlockRebalanceOnPoll(),
+			kgo.OnPartitionsRevoked(commit), kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)))
+		go func() {
+			for {
+				c.PollFetches(context.Background()).EachRecord(func(r *kgo.Record) { fmt.Println(r.Partition, r.Offset) })
+				c.AllowRebalance()
+			}
+		}()
+	}
+	select {}
 }

@@ -23,6 +23,9 @@ func main() {
 		"admin-groups": adminGroups, "admin-cluster": adminCluster, "errors": failures,
 		"transactions": transactions,
 	}
+	if asked() == "members" {
+		members()
+	}
 	time.AfterFunc(60*time.Second, func() { check(false, "not within a minute") })
 	scenarios[asked()]()
 	fmt.Println("held")
@@ -341,4 +344,17 @@ func failures() {
 	defer c.Close()
 	_, err = c.ConsumePartition(topic, 0, 99)
 	expect(err, sarama.ErrOffsetOutOfRange)
+}
+
+// members runs three members until it is killed, and prints the partition and the offset of each record.
+func members() {
+	for number := 0; number < 3; number++ {
+		m := join(settings())
+		go func() {
+			for message := range m.seen {
+				fmt.Println(message.Partition, message.Offset)
+			}
+		}()
+	}
+	select {}
 }

@@ -204,6 +204,12 @@ const scenarios = {
     assert.equal(cluster.controller, cluster.brokers[0].nodeId);
     assert(cluster.clusterId);
   },
+  // Runs three members until it is killed, and prints the partition and the offset of each record.
+  members: async () => {
+    kafka.logger().setLogLevel(logLevel.WARN);
+    const printed = { push: ({ partition, offset }) => console.log(`${partition} ${offset}`) };
+    await Promise.all([member(printed), member(printed), member(printed), new Promise(() => {})]);
+  },
   errors: async () => {
     await create(1, { "max.message.bytes": "1000" });
     const few = { retry: { retries: 0 } };

@@ -21,7 +21,7 @@ from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_peopl
 from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
 from sprawl.admin.session import ask, run
 from sprawl.admin.target import Target
-from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, utc
+from sprawl.admin.times import age_text, change, counts_text, lasted, typed_ms, typed_seconds, utc
 from sprawl.contract.cures import CureKind, CureOptions, CurePlan, SkippedOffsets
 from sprawl.contract.deliveries import PartitionDeliveries, WaitingRecord
 from sprawl.contract.groups import (
@@ -31,14 +31,17 @@ from sprawl.contract.groups import (
     RebalanceMember,
     RebalanceOptions,
     SharedPartition,
+    SkippedRecord,
 )
 from sprawl.contract.partitions import NamedPartition
+from sprawl.contract.pauses import PauseOptions, PauseStatus
 from sprawl.operations.cures import until_moving
 from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.seeking import Aim, forget_topics, plan_seek, seek, targets, undo_seek
+from sprawl.operations.pausing import LIVE_EFFECT, LIVE_SECONDS, RELEASE_SECONDS, GroupControl, must_stand_still
+from sprawl.operations.seeking import Aim, forget_topics, seek_to, undo_seek
 from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 
 if TYPE_CHECKING:
@@ -50,6 +53,7 @@ Wait = Annotated[
     float | None,
     typer.Option("--wait", help="End with 7 unless the group then moves within this time.", metavar="SECONDS", min=0),
 ]
+LiveOption = Annotated[bool, typer.Option("--live", help="Pause the running members, move the group, and resume it.")]
 _REJOIN_SECONDS: Final = 60.0
 
 
@@ -65,6 +69,8 @@ class Commands:
             "describe": self.describe,
             "delete": self.delete,
             "seek": self.seek,
+            "pause": self.pause,
+            "resume": self.resume,
         }
         for verb, command in verbs.items():
             explained = cleandoc(command.__doc__ or "").format(noun=noun, example=example)
@@ -172,10 +178,11 @@ class Commands:
         undo: Annotated[
             bool, typer.Option("--undo", help="To the offsets before the last seek. Not for share groups.")
         ] = False,
+        live: LiveOption = False,
         yes: Yes = False,
         output: OutputOption = None,
     ) -> None:
-        """Set the offsets of a group without members. Without `--yes` it only shows the plan.
+        """Set the offsets of a group. Running members need `--live`. Without `--yes` it only shows the plan.
 
         Example: `sprawl-admin {noun} seek {example} --topic orders --to-datetime 2026-01-31T12:00:00 --yes`
         """
@@ -194,15 +201,59 @@ class Commands:
         aim, share = Aim(timestamp, offset, by), self._share
 
         async def work(session: Session) -> Sequence[NamedPartition]:
+            control = GroupControl.over_http(session, group)
             if undo:
-                return await undo_seek(session, group, execute=yes)
-            rows = await plan_seek(session, group, topics or (), aim, share=share)
-            if yes:
-                await seek(session, group, targets(rows), share=share)
-            return rows
+                return await control.move(partial(undo_seek, session, group), execute=yes, live=live)
+            seeking = partial(seek_to, session, group, topics or (), aim, share=share)
+            return await control.move(seeking, execute=yes, live=live)
 
-        show_rows(run(where, work, once=undo and yes), output)  # a second undo would undo the first
-        typer.echo(f"{group} has new offsets" if yes else "nothing was changed; --yes does it", err=True)
+        show_rows(run(where, work, once=yes and (undo or live)), output)  # a second run would move the group again
+        unchanged = "nothing was changed; --yes does it" + (f", and {LIVE_EFFECT}" if live else "")
+        typer.echo(f"{group} has new offsets" if yes else unchanged, err=True)
+
+    def pause(
+        self,
+        where: NodeTarget,
+        group: Group,
+        length: Annotated[
+            str | None,
+            typer.Option("--for", help="Resume by itself after this time, such as 30m or 2h.", metavar="TIME"),
+        ] = None,
+        reason: Annotated[str, typer.Option("--reason", help="Shown in the verdict and the event.")] = "",
+        wait: Annotated[
+            float,
+            typer.Option("--wait", help="End with 7 if a member has partitions for longer.", metavar="SECONDS", min=0),
+        ] = RELEASE_SECONDS,
+    ) -> None:
+        """Take all partitions from the running members, until `{noun} resume`.
+
+        The members commit as in any rebalance, and stay in the group. The command returns once none has a partition.
+
+        Example: `sprawl-admin {noun} pause {example} --for 30m --reason "the database is down"`
+        """
+        try:
+            options = PauseOptions(None if length is None else typed_seconds(length), reason)
+        except ValueError as problem:
+            fail(f"--for: {problem}.", USAGE)
+
+        async def work(session: Session) -> PauseStatus:
+            status = await GroupControl.over_http(session, group).pause(options, wait)
+            must_stand_still(status, f"{group} is paused, but does not stand still yet")
+            return status
+
+        status = run(where, work, once=True)
+        members = f"members: {status.members}, all without partitions"
+        if not status.members:
+            members = "it has no members now; consumers that call assign() are not paused"
+        typer.echo(visible(f"{group} is {status.pause}; {members}"))
+
+    def resume(self, where: NodeTarget, group: Group) -> None:
+        """Give the members of a paused group their partitions again.
+
+        Example: `sprawl-admin {noun} resume {example}`
+        """
+        was_paused = run(where, lambda session: GroupControl.over_http(session, group).resume(), once=True)
+        typer.echo(f"{group} resumes" if was_paused else f"{group} was not paused")
 
 
 def _lag_cells(row: ConsumedPartition | SharedPartition) -> Cells:
@@ -279,6 +330,7 @@ def group_cure(
         list[str] | None,
         typer.Option("--skipped", help="For rewind: offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
     ] = None,
+    live: LiveOption = False,
     wait: Wait = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -290,10 +342,10 @@ def group_cure(
 
     Example: `sprawl-admin group cure billing resume --topic orders --yes`
     """
-    body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes)
+    body = CureOptions(kind, topic, partition, tuple(map(_skipped_offsets, skipped or ())), plan=not yes, live=live)
     if not body.has_its_fields:
         fail("Give --partition with rejoin, --skipped with rewind, and neither otherwise.", USAGE)
-    plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, answer=CurePlan)
+    plan = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/cures", body, LIVE_SECONDS, answer=CurePlan)
     if for_people(output):
         say("\n  ".join(map(visible, [plan.action, *plan.effects])))
     if plan.partitions or not for_people(output):
@@ -326,7 +378,7 @@ def _check_moving(where: Target, group: str, offsets: dict[Partition, int], seco
 
 @GROUPS.app.command("skip")
 def group_skip(
-    where: Target,
+    where: NodeTarget,
     group: Group,
     place: Annotated[str, typer.Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
     count: Annotated[int, typer.Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
@@ -339,27 +391,33 @@ def group_skip(
             "--dead-letter-topic", help="Copy the records to this topic first.", autocompletion=completion.topics
         ),
     ] = None,
+    live: LiveOption = False,
     wait: Wait = None,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
     """Move a group past a record in a partition. Without `--yes` it only shows the plan.
 
-    Stop the consumers first, because a running consumer keeps its position in memory. `group seek --undo` moves the
-    group back.
+    Running consumers need `--live`, because they keep their positions in memory. `group seek --undo` moves the group
+    back.
 
     Example: `sprawl-admin group skip billing orders:0 --offset 137 --dead-letter-topic orders.failed --yes`
     """
     if offset is not None and count > 1:
         fail("Choose one of --offset and --count.", USAGE)
-    work = partial(skip_records, group=group, place=place, count=count, letters=letters, execute=yes, offset=offset)
+
+    async def work(session: Session) -> list[SkippedRecord]:
+        skipping = partial(skip_records, session, group, place, count, letters, offset=offset)
+        return await GroupControl.over_http(session, group).move(skipping, execute=yes, live=live)
+
     rows = run(where, work, once=yes)  # a second run would skip further records
     show_rows(rows, output)
     if offset is None:
         doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
         typer.echo(f"warning: {doubt}; --offset names that record", err=True)
     done = f"{group} goes on behind these records; `group seek --undo` moves it back"
-    typer.echo(done if yes else f"nothing was changed; {STOP_FIRST}. Then --yes does it", err=True)
+    step = f"--yes does it, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then --yes does it"
+    typer.echo(done if yes else f"nothing was changed; {step}", err=True)
     if yes:
         _check_moving(where, group, {(row.topic, row.partition): row.offset + 1 for row in rows}, wait)
 

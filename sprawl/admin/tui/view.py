@@ -47,8 +47,8 @@ class ClusterAccess:
     async def get(self, path: str, *, answer: type[A], broker: int | None = None) -> A:
         return await self.session.http("GET", path, answer=answer, broker=broker)
 
-    async def post(self, path: str, body: object = None, *, answer: type[A]) -> A:
-        return await self.session.http("POST", path, body, answer=answer)
+    async def post(self, path: str, body: object = None, *, answer: type[A], timeout: float | None = None) -> A:
+        return await self.session.http("POST", path, body, answer=answer, timeout=timeout)
 
 
 @dataclass(frozen=True, slots=True)

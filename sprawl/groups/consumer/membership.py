@@ -81,7 +81,7 @@ class ConsumerMembership(GroupMembership[ConsumerGroupState, ConsumerGroupSettin
         self.assign(now, image)
         current = reconcile(
             state.current_of(member_id),
-            state.target.get(member_id, frozenset()),
+            frozenset() if self.is_paused else state.target.get(member_id, frozenset()),
             state.target_epoch,
             ids_of(topics, image),
             owned,

@@ -146,6 +146,10 @@ class TopicCase:
         return shlex.join(["sprawl-admin", "share" if self.facts.is_share else "group", verb, self.group, *more])
 
     def verdict(self) -> Verdict:
+        if self.facts.pause is not None:
+            cause = f"is {self.facts.pause}" + (f": {self._backlog()}" if self.behind else "")
+            step = "resume the group when its consumers may go on"
+            return self.says(VerdictKind.PAUSED_BY_OPERATOR, Level.ADVICE, cause, step, self.command("resume"))
         is_late = self._limit is not None and self._symptom.delay > self._limit
         causes = self._all_causes(is_late) if self.behind else self._causes_without_commits()
         is_loss = False

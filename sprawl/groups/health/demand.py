@@ -85,7 +85,7 @@ class ConsumerDemand:
         self._ends = {part: part.lag.end for case in cases for part in case.partitions}
         self._noted_at = facts.now
         is_hindered = any(_is_hindered(verdict) for verdict in verdicts if verdict.topic in facts.subscribed)
-        if is_hindered or any(facts.unanswered.values()) or not self._ends:
+        if facts.pause or is_hindered or any(facts.unanswered.values()) or not self._ends:
             self._marks = {}
             return
         if seconds > 2 * _STEP_SECONDS:

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from sprawl.contract.client_facts import ClientName, CountedFact, FetchPosition
 from sprawl.contract.diagnosis import some_names
+from sprawl.contract.pauses import GroupPause
 from sprawl.contract.unread import UnreadFacts
 from sprawl.groups.health.arrivals import ExpectedArrivals
 from sprawl.groups.offsets import TopicNamePartition
@@ -155,3 +156,4 @@ class GroupFacts:
     """Topics whose retention waits for the group."""
     jumps: Sequence[UnreadLoss] = ()
     """Records that the group has passed since the last look, after its offsets had expired."""
+    pause: GroupPause | None = None

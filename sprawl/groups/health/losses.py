@@ -114,7 +114,7 @@ class LossCase:
     def _is_abandoned(self, deleted: list[PartitionProgress]) -> bool:
         """A loss is a warning for a day. One that began before the first look is as old as the oldest record."""
         case = self._case
-        if case.members or case.is_moving or self._is_awaited or case.facts.has_own_limit:
+        if case.members or case.is_moving or self._is_awaited or case.facts.has_own_limit or case.facts.pause:
             return False
         idle = case.idle_seconds()
         return idle > _ABANDONED_SECONDS or any(

@@ -100,6 +100,11 @@ class TopicSymptom:
 
     def note_age(self, age: float, facts: GroupFacts, *, is_certain: bool) -> None:
         """Takes the age of the oldest unread record. Unless that `is_certain`, older records may wait."""
+        if facts.pause is not None:  # the backlog of a pause gets the whole limit, and does not raise it
+            self.history = with_fields(self.history, waits_since_ms=None)
+            self.delay = 0.0
+            self.had_fault = True
+            return
         since_ms = self.history.waits_since_ms
         if since_ms is None and age >= _SHORT_SECONDS:
             # An age that jumps is no delay yet: the group is new, was moved back, or its records have old timestamps.

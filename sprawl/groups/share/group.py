@@ -84,6 +84,7 @@ class ShareGroupState(ModernGroupState[ShareMemberDetails, ShareAssignment, Part
         return frozenset(partition[0] for partition in stored.initialized | stored.initializing) | stored.deleting
 
 
+_PAUSING_INTERVAL_MS: Final = 1_000
 _FROM_SETTINGS: Final = -1
 """Start offset of a share partition that begins where `share.auto.offset.reset` says."""
 
@@ -95,6 +96,12 @@ class ShareMembership(GroupMembership[ShareGroupState, ShareGroupSettings]):
         super().__init__(state, defaults)
         self.asked: Final[dict[TopicIdPartition, tuple[float, int]]] = {}
         """Time of the last request for a state, and its start offset."""
+        self.pausing: Final[set[str]] = set()
+        """Members that were told of a pause. They may read on until their next heartbeat."""
+
+    def remove(self, member_id: str) -> None:
+        super().remove(member_id)
+        self.pausing.discard(member_id)
 
     def follow_topics(self, image: MetadataImage, *, changed: bool) -> None:
         epoch = self.next_epoch(image, changed=changed)
@@ -159,7 +166,8 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
 
         before = state.current_of(member_id)
         subscribed = ids_of(state.members[member_id].topics, image)
-        partitions = frozenset(partition for partition in state.target.get(member_id, ()) if partition[0] in subscribed)
+        target = () if self.membership.is_paused else state.target.get(member_id, ())
+        partitions = frozenset(partition for partition in target if partition[0] in subscribed)
         current = before
         if before.epoch != state.target_epoch or before.partitions != partitions:
             current = ShareAssignment(state.target_epoch, before.epoch, partitions)
@@ -172,6 +180,11 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
         missed = beat.epoch != before.epoch  # the last answer was lost, or the member joins
         tells = missed or beat.epoch == JOINING or beat.topics is not None or current.partitions != before.partitions
         interval_ms = self.membership.settings.heartbeat_interval_ms
+        if self.membership.is_paused and before.partitions and not current.partitions:
+            self.membership.pausing.add(beat.member_id)
+            interval_ms = min(interval_ms, _PAUSING_INTERVAL_MS)
+        elif not missed:
+            self.membership.pausing.discard(beat.member_id)
         return ShareHeartbeatAnswer(beat.member_id, current.epoch, interval_ms, current.partitions if tells else None)
 
     def _check_member(self, beat: ShareHeartbeat) -> None:
@@ -253,8 +266,7 @@ class ShareGroup(ModernGroup[ShareGroupState, ShareMembership]):
                 )
 
     def reset_offsets(self, offsets: Mapping[TopicIdPartition, int], now: Instant, image: MetadataImage) -> int:
-        """An administrator sets start offsets. Returns the epoch for the new states. Raises `ApiError`."""
-        self.must_be_empty()
+        """An administrator sets start offsets. Returns the epoch for the new states."""
         self.membership.write(
             ShareEpochRecord(self.state.group_id, GroupEpoch(self.state.epoch + 1, self.state.metadata_hash))
         )

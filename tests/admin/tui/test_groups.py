@@ -58,4 +58,4 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     assert plan.lines == ["move", "skipped: 5", "orders-0: 2 -> 7"]
     assert access.post.call_args.args[1] == CureOptions("resume", "orders", plan=True)
     await plan.do(access)
-    assert access.post.call_args.args == ("/v1/groups/billing/cures", cure)
+    assert access.post.call_args.args == ("/v1/groups/billing/cures", CureOptions("resume", "orders"))

@@ -89,6 +89,7 @@ class Application:
         """Verdicts that are warnings or advice."""
         self.group = "billing"
         self.client = "app"
+        self.pause = None
         self._judge = GroupJudge(self.group)
         self.change_coordinator()
 
@@ -148,6 +149,8 @@ class Application:
             self._read(member)
 
     def _read(self, member: ModelMember) -> None:
+        if self.pause is not None:
+            return
         """Reads one partition after the other, a thousand records of each, as clients do."""
         budget = member.speed * STEP
         for index in list(member.partitions):
@@ -181,6 +184,7 @@ class Application:
                 if self.fetch_offset and self.members
             },
             age_of=self._age_of,
+            pause=self.pause,
             **self._kind,
         )
 

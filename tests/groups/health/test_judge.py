@@ -15,6 +15,7 @@ from sprawl.contract.diagnosis import (
     DoctorCheck,
     Level,
 )
+from sprawl.contract.pauses import GroupPause
 from sprawl.contract.unread import KeySample, NextRecord, OpenTransaction, ReaderReset
 from sprawl.contract.verdicts import SuspectOffsets, Verdict, VerdictKind
 from sprawl.groups.health.facts import GroupFacts, MemberFacts, MemberJoined, MemberLeft, OffsetsFetched, PartitionLag
@@ -417,3 +418,26 @@ def test_a_group_that_restarts_before_its_first_commit_is_named(killed):
         judge.judge(GroupFacts(now + 20, 0, {}, events=left))
     assert [verdict.kind for verdict in verdicts] == [VerdictKind.UNKNOWN] * 3 + [VerdictKind.CRASH_LOOP]
     assert verdicts[-1].level is Level.ADVICE
+
+
+def test_a_pause_and_its_backlog_raise_no_warning_and_no_demand():
+    app = Application(100, 100)
+    app.join(speed=150)
+    wanted = app.run(10 * MINUTE).consumers_wanted
+    app.pause = GroupPause("User:ada", "the database is down", 0, 7_200_000)
+    paused = app.run(60 * MINUTE)
+    assert (paused.kind, paused.consumers_wanted, wanted) == (VerdictKind.PAUSED_BY_OPERATOR, 2, 2)
+    assert "User:ada until 1970-01-01 02:00:00 UTC (the database is down)" in paused.cause
+    app.pause = None
+    app.members[0].speed = 3000
+    assert app.run(10 * MINUTE).kind is VerdictKind.WELL
+    assert app.warnings == []
+
+
+def test_retention_still_warns_in_a_pause():
+    app = Application(100, retention=60 * MINUTE)
+    app.join()
+    app.run(5 * MINUTE)
+    app.pause = GroupPause("User:ada", "", 0, None)
+    assert "paused by User:ada" in app.run(55 * MINUTE).cause
+    assert {verdict.kind for _, verdict in app.warnings} == {VerdictKind.ABOUT_TO_LOSE}

@@ -13,6 +13,7 @@ from typing import Final
 from uuid import UUID
 
 from sprawl.config.broker import BrokerConfig
+from sprawl.contract.pauses import GroupPause
 from sprawl.groups import records as group_records
 from sprawl.groups.consumer.members import CurrentAssignment, MemberDetails, MemberState, ResolvedRegex
 from sprawl.groups.consumer.records import (
@@ -25,7 +26,7 @@ from sprawl.groups.consumer.records import (
 )
 from sprawl.groups.history import DelayPeak, GroupHistory, HistoryRecord, TopicHistory
 from sprawl.groups.offsets import CommittedOffset
-from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord
+from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, StoredPause
 from sprawl.groups.requests import Instant, StoredGroup, StoredMember
 from sprawl.groups.settings import GroupSettings
 from sprawl.groups.shard import Shard
@@ -110,6 +111,7 @@ def _sample_groups(rng: Random) -> bytes:
         OffsetRecord("group", "topic", 1, CommittedOffset(42, 5, "note", NOW_MS)),
         OffsetRecord("old", "topic", 1, CommittedOffset(42, 5, "note", NOW_MS, expires_ms=NOW_MS)),
         GroupRecord("group", StoredGroup("consumer", 3, "range", "member", NOW_MS, (member,))),
+        PauseRecord("group", StoredPause(GroupPause("User:ada", "why", NOW_MS, None), has_moved=True)),
         HistoryRecord("group", GroupHistory({"topic": TopicHistory(NOW_MS, peaks=(DelayPeak(900, NOW_MS),))})),
         GroupEpochRecord("new", GroupEpoch(3, 99)),
         MemberRecord("new", "member", MemberDetails(topics=frozenset({"topic"}), regex="t.*", assignor="uniform")),

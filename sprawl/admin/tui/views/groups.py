@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 from urllib.parse import quote
@@ -13,7 +13,17 @@ from urllib.parse import quote
 from msgspec.structs import asdict
 
 from sprawl.admin.session import Session
-from sprawl.admin.times import MINUTES, age_text, change, counts_text, lasted, local, stood_still, summary
+from sprawl.admin.times import (
+    MINUTES,
+    age_text,
+    change,
+    counts_text,
+    lasted,
+    local,
+    stood_still,
+    summary,
+    typed_seconds,
+)
 from sprawl.admin.tui.listing import Row, Tone, header, text_of
 from sprawl.admin.tui.view import Change, ClusterAccess, Note, OneRowView, Plan, Plot, Turn, View, ViewContent
 from sprawl.admin.tui.views.letters import LettersView
@@ -23,7 +33,9 @@ from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.contract.cures import Cure, CureKind, CureOptions, CurePlan
 from sprawl.contract.deliveries import DeliveryCount, PartitionDeliveries
 from sprawl.contract.diagnosis import Level, some_names
-from sprawl.contract.groups import LagRow, Rebalance, RebalanceOutcome
+from sprawl.contract.fields import with_fields
+from sprawl.contract.groups import LagRow, PlannedOffset, Rebalance, RebalanceOutcome
+from sprawl.contract.pauses import PauseOptions
 from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, Verdict
 from sprawl.operations.configs import describe_settings
 from sprawl.operations.errors import ClusterRefusedError
@@ -37,9 +49,11 @@ from sprawl.operations.groups import (
     describe_group,
     group_progress,
     list_share_groups,
+    membership,
     refuse_if_busy,
 )
-from sprawl.operations.seeking import Aim, plan_seek, seek, targets
+from sprawl.operations.pausing import LIVE_EFFECT, LIVE_SECONDS, GroupControl, HttpPauseOrders, must_stand_still
+from sprawl.operations.seeking import Aim, seek_to, targets
 
 _VERDICTS_SHOWN: Final = 2
 _ORDER_SECONDS: Final = 2.0
@@ -88,7 +102,11 @@ class GroupsView(View):
         return GroupOffsetsView(row.key, share=row.cells[_TYPE] == SHARE)
 
     def changes(self) -> Sequence[Change]:
-        return Change("S", "seek", _seek, QUESTION), Change("X", "delete", _delete)
+        return (
+            Change("S", "seek", _seek, QUESTION),
+            *_pause_changes(lambda row: row.key),
+            Change("X", "delete", _delete),
+        )
 
 
 def _group_row(lag: GroupLagSummary, read: Read, verdict: Verdict | None) -> Row:
@@ -146,6 +164,7 @@ class GroupOffsetsView(View):
         self._letters = ""
         """The topic that its dead letters go to."""
         self._cures: list[Cure] = []
+        self._has_members = False
         self.title = group
         self.command = f"{_noun(share)} describe {shlex.quote(group)}"
 
@@ -160,6 +179,7 @@ class GroupOffsetsView(View):
         )
         verdicts = sorted(progress.verdicts, key=lambda verdict: verdict.gravity)
         self._cures = [cure for verdict in verdicts for cure in verdict.cures]
+        self._has_members = any(verdict.members for verdict in verdicts)
         measured = {f"{row.topic}-{row.partition}": row for row in lags}
         delivered = {f"{row.topic}-{row.partition}": row for row in deliveries}
         unknown = f"; not in seconds: {problem}" if problem else ""
@@ -235,13 +255,16 @@ class GroupOffsetsView(View):
             ),
             Change("S", "seek all", self._seek_all, QUESTION),
             Change("O", "seek this partition", self._seek_one, QUESTION, lambda row: str(row.cells[2])),
+            *_pause_changes(lambda _: self._group),
         )
 
     async def _cure(self, cures: Sequence[Cure], access: ClusterAccess, row: Row, _: str) -> Plan:
         """Plans the cure for the selected topic, or else for the gravest. Raises `ValueError` at an obstacle."""
         cure = next((cure for cure in cures if row.cells[:1] == (cure.topic,)), cures[0])
         path = f"{self._path}/cures"
-        plan = await access.post(path, CureOptions(**asdict(cure), plan=True), answer=CurePlan)
+        live = cure.moves_offsets and self._has_members
+        options = CureOptions(**asdict(cure), live=live)
+        plan = await access.post(path, with_fields(options, plan=True), answer=CurePlan)
         if plan.obstacle:
             raise ValueError(plan.obstacle)
         moves = [
@@ -252,8 +275,8 @@ class GroupOffsetsView(View):
         return Plan(
             f"Cure group {self._group}?",
             [plan.action, *plan.effects, *moves],
-            f"{cure.command(self._group).removeprefix('sprawl-admin ')} --yes",
-            lambda access: access.post(path, cure, answer=CurePlan),
+            f"{cure.command(self._group).removeprefix('sprawl-admin ')}{' --live' * live} --yes",
+            lambda access: access.post(path, options, answer=CurePlan, timeout=LIVE_SECONDS),
             "done: the column OFFSET shows whether the group moves" if plan.partitions else f"done: {plan.action}",
         )
 
@@ -389,22 +412,61 @@ _NAMED: Final = 5
 async def seek_plan(access: ClusterAccess, group: str, answer: str, *, share: bool, only: str | None = None) -> Plan:
     """The dry run: where each partition would be read on. Raises `ValueError`, `ClusterRefusedError`."""
     place = place_of(answer)
-    await refuse_if_busy(access.session, group)
-    topics = [] if only is None else [only]
-    rows = await plan_seek(access.session, group, topics, Aim(place.timestamp, place.offset, place.by), share=share)
+    live = not (await membership(access.session, group, await access.session.coordinator(group))).nobody
+
+    async def move(access: ClusterAccess, aim: Aim, *, execute: bool) -> list[PlannedOffset]:
+        work = partial(seek_to, access.session, group, [] if only is None else [only], aim, share=share)
+        return await GroupControl.over_http(access.session, group).move(work, execute=execute, live=live)
+
+    aim = Aim(place.timestamp, place.offset, place.by)
+    rows = await move(access, aim, execute=False)
     lines = [
         f"{row.id}: {text_of(row.present)} -> {text_of(row.target)}, lag {text_of(row.lag)}" for row in rows[:_SHOWN]
     ]
     if len(rows) > _SHOWN:
         lines.append(f"and {len(rows) - _SHOWN} more")
     some = "" if only is None else f" --topic {only}"
+    if live:
+        lines.append(LIVE_EFFECT)
+        some += " --live"
     return Plan(
         f"Change the offsets of group {group}?",
         lines,
         f"{_noun(share)} seek {shlex.quote(group)} {place.option}{some} --yes",
-        lambda access: seek(access.session, group, targets(rows), share=share),
+        lambda access: move(access, aim if live else Aim(each=targets(rows)), execute=True),
         f"group {group} has new offsets",
     )
+
+
+def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
+    async def pause(access: ClusterAccess, row: Row, answer: str) -> Plan:
+        group = group_of(row)
+        length, _, reason = answer.strip().partition(" ")
+        options = PauseOptions(typed_seconds(length), reason.strip())
+        status = await GroupControl.over_http(access.session, group).pause(PauseOptions(plan=True))
+
+        async def carry_out(access: ClusterAccess) -> None:
+            must_stand_still(await GroupControl.over_http(access.session, group).pause(options), "paused in part")
+
+        words = ["group", "pause", group, "--for", length, *(["--reason", options.reason] if options.reason else [])]
+        lines = [f"members that commit, and give up their partitions: {status.members}"]
+        return Plan(f"Pause group {group}?", lines, shlex.join(words), carry_out, f"group {group} is paused")
+
+    async def resume(access: ClusterAccess, row: Row, _: str) -> Plan:
+        group = group_of(row)
+        status = await HttpPauseOrders(access.session, group).status()
+        if status.pause is None:
+            raise ValueError(f"group {group} is not paused")
+        return Plan(
+            f"Resume group {group}?",
+            [str(status.pause)],
+            shlex.join(["group", "resume", group]),
+            lambda access: GroupControl.over_http(access.session, group).resume(),
+            f"group {group} resumes",
+        )
+
+    question = "Pause for how long, and why? Such as: 30m the database is down"
+    return Change("P", "pause", pause, question), Change("R", "resume", resume)
 
 
 async def _delete(access: ClusterAccess, row: Row, _: str) -> Plan:

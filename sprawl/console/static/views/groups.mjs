@@ -239,7 +239,9 @@ function Seek({ group, close, changed }) {
   const [plan, setPlan] = useState({ rows: null, error: null });
   const [topics, setTopics] = useState([]);
   const set = (name) => (event) => setGiven({ ...given, [name]: event.target.value });
+  const busy = group.members.length > 0;
   const wanted = { to: given.to };
+  if (busy) wanted.live = true;
   if (given.to === "time") wanted.time = new Date(given.time).getTime();
   if (given.to === "offset") wanted.offset = Number(given.offset);
   if (given.topic) wanted.topic = given.topic;
@@ -259,12 +261,11 @@ function Seek({ group, close, changed }) {
     );
     return () => control.abort();
   }, [JSON.stringify(wanted)]);
-  const busy = group.members.length > 0;
   const act = async () => {
     await send(wanted);
     changed();
   };
-  return html`<${FormDialog} title="Reset offsets" verb="Reset" act=${act} close=${close} ready=${!busy && plan.rows !== null}>
+  return html`<${FormDialog} title="Reset offsets" verb="Reset" act=${act} close=${close} ready=${plan.rows !== null}>
     <div class="fields">
       <${Field} label="Go on at">
         <select value=${given.to} onInput=${set("to")}>
@@ -290,14 +291,43 @@ function Seek({ group, close, changed }) {
       <//>`}
     </div>
     <p role="status">${plan.rows ? consequence(plan.rows) : plan.error ? visible(plan.error.message) : complete ? "Counting records…" : "Choose a time, and numbers of partitions."}</p>
-    ${busy && html`<p class="error">The group has ${plural(group.members.length, "member")}. Stop its consumers first.</p>`}
+    ${busy && html`<p>The group has ${plural(group.members.length, "member")}. It is paused for the move, which may take a minute.</p>`}
   <//>`;
+}
+
+function Pause({ group, close, changed }) {
+  const [minutes, setMinutes] = useState("30");
+  const [reason, setReason] = useState("");
+  const act = async () => {
+    await ask("POST", path`/v1/groups/${group.id}/pause`, { seconds: minutes ? Math.round(60 * minutes) : null, reason });
+    changed();
+  };
+  return html`<${FormDialog} title="Pause the group" verb="Pause" act=${act} close=${close}>
+    <div class="fields">
+      <${Field} label="Minutes" note="Empty: until a resume">
+        <input type="number" min="1" value=${minutes} onInput=${(event) => setMinutes(event.target.value)} />
+      <//>
+      <${Field} label="Reason"><input maxlength="500" value=${reason} onInput=${(event) => setReason(event.target.value)} /><//>
+    </div>
+    <p>The group has ${plural(group.members.length, "member")}. Members commit, and give up their partitions as in any rebalance.</p>
+  <//>`;
+}
+
+function Paused({ status: { pause, holders } }) {
+  const clients = holders.map((member) => `${member.client_id}@${member.host.replace(/^\//, "")}`).join(", ");
+  return html`<p role="status">
+    <${Badge} tone="warn">paused<//> by ${visible(pause.user)} until ${pause.until ? time(pause.until) : "a resume"}${pause.reason && ` (${visible(pause.reason)})`}.${" "}
+    ${holders.length ? `Still with partitions: ${visible(clients)}.` : "No member has partitions."}
+  </p>`;
 }
 
 export function Group({ at: [, id, tab = "lag"] }) {
   const live = useLive(path`/v1/groups/${id}`, 10);
   const [deleting, setDeleting] = useState(false);
   const [seeking, setSeeking] = useState(false);
+  const [pausing, setPausing] = useState(null); // the open dialog: "pause" or "resume"
+  const status = useLive(path`/v1/groups/${id}/pause`, 3);
+  const isPaused = Boolean(status.data?.pause);
   const may = useRights({ group: id });
   const [moves, setMoves] = useState(0); // offsets that were reset here; the lag is then loaded anew
   const here = path`#/groups/${id}`;
@@ -308,19 +338,25 @@ export function Group({ at: [, id, tab = "lag"] }) {
     ...(live.data?.type === "share" ? [["waiting", "Waiting records", `${here}/waiting`]] : []),
     ["settings", "Settings", `${here}/settings`],
   ];
+  const resume = async () => {
+    await ask("DELETE", path`/v1/groups/${id}/pause`);
+    status.refresh();
+  };
   const remove = async () => {
     await ask("DELETE", path`/v1/groups/${id}`);
     location.hash = "#/groups";
   };
   return html`<${Heading} title=${html`<${Name}>${id}<//>`} back=${["#/groups", "All groups"]}>
       ${live.data &&
-      html`<button ...${may("group", "read")} onClick=${() => setSeeking(true)}>Reset offsets</button>
+      html`<button ...${may("group", "alter-configs")} onClick=${() => setPausing(isPaused ? "resume" : "pause")}>${isPaused ? "Resume" : "Pause"}</button>
+        <button ...${may("group", "read")} onClick=${() => setSeeking(true)}>Reset offsets</button>
         <button class="danger" ...${may("group", "delete")} onClick=${() => setDeleting(true)}>Delete</button>`}
     <//>
     <${Loaded} live=${live} what="the group">
       ${(group) => html`<p class="muted">
           <${State} state=${group.state} /> ${group.type} group, ${plural(group.members.length, "member")}${group.assignor && `, assigned by ${visible(group.assignor)}`}
         </p>
+        ${isPaused && html`<${Paused} status=${status.data} />`}
         <${Verdicts} id=${id} />
         ${group.type === "share" && html`<${DeadLetters} id=${id} />`}
         <${Tabs} tabs=${tabs} active=${tab} label="Parts of the group" />
@@ -331,6 +367,11 @@ export function Group({ at: [, id, tab = "lag"] }) {
         ${tab === "settings" && html`<${Settings} path=${path`/v1/groups/${id}/configs`} what=${`group ${id}`} may=${may("group", "alter-configs")} />`}`}
     <//>
     ${seeking && html`<${Seek} group=${live.data} close=${() => setSeeking(false)} changed=${() => setMoves(moves + 1)} />`}
+    ${pausing === "pause" && html`<${Pause} group=${live.data} close=${() => setPausing(null)} changed=${status.refresh} />`}
+    ${pausing === "resume" &&
+    html`<${FormDialog} title="Resume the group" verb="Resume" act=${resume} close=${() => setPausing(null)}>
+      <p>The members get their partitions again, and go on at the group's offsets.</p>
+    <//>`}
     ${deleting &&
     html`<${DeleteDialog} what="group" name=${id} act=${remove} close=${() => setDeleting(false)}>
       The committed offsets of <${Name}>${id}<//> will be deleted. Its consumers then begin anew, where auto.offset.reset says.

@@ -86,7 +86,7 @@ function Cures({ verdict, choose }) {
   const may = useRights({ group: verdict.group, topic: verdict.topic });
   const rightFor = (cure) => (cure.kind === "keep" ? may("topic", "alter-configs") : may("group", "read"));
   return html`<div class="actions">
-    ${verdict.cures.filter((cure) => cure.kind in CURES).map((cure) => html`<button ...${rightFor(cure)} onClick=${() => choose(cure)}>${CURES[cure.kind]}…</button>`)}
+    ${verdict.cures.filter((cure) => cure.kind in CURES).map((cure) => html`<button ...${rightFor(cure)} onClick=${() => choose(verdict.members ? { ...cure, live: true } : cure)}>${CURES[cure.kind]}…</button>`)}
   </div>`;
 }
 
