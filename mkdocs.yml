@@ -25,6 +25,7 @@ nav:
       - how-to/connect.md
       - how-to/cdc.md
       - how-to/three-nodes.md
+      - how-to/tls-and-users.md
       - how-to/load-balancer.md
       - how-to/topics-in-git.md
       - how-to/cloud-tier.md

@@ -64,6 +64,7 @@ ON_THE_TOURS_BROKER = (
 )
 IN_TURN = (
     "README.md",
+    "docs/how-to/tls-and-users.md",
     "docs/tour.md",
     *ON_THE_TOURS_BROKER,
     "docs/how-to/cloud-tier.md",

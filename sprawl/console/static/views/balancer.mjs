@@ -33,7 +33,7 @@ function Nodes({ nodes }) {
   const columns = [
     { title: "Broker", by: (row) => row.id, of: (row) => html`<a href=${`#/brokers/${row.id}`}>${row.id}</a>` },
     { title: "Network", by: (row) => row.network, of: (row) => load(row.network, "Network", row.id) },
-    { title: "Processor", by: (row) => row.cpu, of: (row) => load(row.cpu, "Processor", row.id) },
+    { title: "Load", by: (row) => row.cpu, of: (row) => load(row.cpu, "Load", row.id) },
   ];
   return html`<${Panel} title="Brokers now" note="used parts of their capacity"><${Table} columns=${columns} rows=${nodes} label="Loads" /><//>`;
 }
