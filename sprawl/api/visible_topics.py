@@ -72,8 +72,6 @@ class VisibleTopics:
             if name in scope if scope is not None else self._may_see(caller, name, quiet=True):
                 healths.append(self._health(topics[name]))
                 yield healths[-1]
-        if len(self._healths) > 2 * len(topics):
-            self._healths = {name: known_health for name, known_health in self._healths.items() if name in topics}
         self._latest = _Listing(topics, scope, healths)
 
     def _known(self, caller: Caller) -> Sequence[TopicHealth]:
@@ -117,6 +115,9 @@ class VisibleTopics:
     def _health(self, topic: TopicImage) -> TopicHealth:
         known = self._healths.get(topic.name)
         if known is None or known.topic is not topic:
+            topics = self._image().topics
+            if len(self._healths) > 2 * len(topics):
+                self._healths = {name: health for name, health in self._healths.items() if name in topics}
             known = self._healths[topic.name] = TopicHealth(
                 topic,
                 sum(partition.leader < 0 for partition in topic.partitions),

@@ -123,6 +123,7 @@ class EncodedTopics:
         self.layout = _Layout(version)
         self._known: dict[tuple[str, int], tuple[TopicImage, bytes]] = {}
         """Encoded topics by name and by the operations shown to the client."""
+        self._kept = 0
         self._lists: dict[tuple[int, Scope], _TopicList] = {}
         """Lists of all topics that a client may see, by the operations shown to it. The last used are at the end."""
         self._joining = asyncio.Lock()
@@ -143,6 +144,12 @@ class EncodedTopics:
         encoded = self.layout.with_partitions(self.layout.topic(bare), parts, len(topic.partitions))
         self._known[topic.name, operations] = topic, encoded
         return encoded
+
+    def forget_former(self, image: MetadataImage) -> None:
+        """Drops the encodings of deleted and changed topics, once they may be the majority."""
+        if len(self._known) > 2 * max(len(image.topics), self._kept) + _LOOKED_AT:
+            self._known = {key: known for key, known in self._known.items() if image.topics.get(key[0]) is known[0]}
+            self._kept = len(self._known)
 
     async def all(
         self, shown: ShowsTopics, image: MetadataImage, operations: int, scope: Scope = EVERYWHERE
@@ -170,8 +177,6 @@ class EncodedTopics:
             if fresh >= _ENCODED_AT_ONCE or number % _LOOKED_AT == 0:
                 fresh = 0
                 await sleep(0)
-        if len(self._known) > 2 * len(image.topics) + _LOOKED_AT:
-            self._known = {key: known for key, known in self._known.items() if image.topics.get(key[0]) is known[0]}
         return _TopicList(image, b"".join(encoded), len(encoded))
 
 

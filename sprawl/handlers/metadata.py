@@ -180,6 +180,7 @@ class MetadataHandlers(ApiHandlers):
         self._encodings[kind] = encodings  # behind those that were used before
         if len(self._encodings) > _KINDS_OF_CLIENTS:
             del self._encodings[next(iter(self._encodings))]
+        encodings.forget_former(view.image)
         return encodings
 
     def _view(self, context: RequestContext) -> _View:

@@ -145,7 +145,9 @@ def must_stand_still(status: PauseStatus, outcome: str) -> None:
     if status.pause is None:
         raise ClusterRefusedError(f"the pause of {status.group} ended before the group stood still", CONFLICT)
     if status.holders:
-        names = some_names([f"{row.member_id} (client {row.client_id} on {row.host.lstrip('/')})" for row in status.holders])
+        names = some_names(
+            [f"{row.member_id} (client {row.client_id} on {row.host.lstrip('/')})" for row in status.holders]
+        )
         words = ["sprawl-admin", "group", "rebalance", status.group, "--member", status.holders[0].member_id, "--yes"]
         message = f"{outcome}: member {names} still has partitions. If it hangs, remove it: {shlex.join(words)}"
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import Mock
 from uuid import UUID
 
 import pytest
 
+from sprawl.api.visible_topics import VisibleTopics
 from sprawl.handlers.encoded_metadata import EncodedTopics
 from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
 from sprawl.security.access import EVERYWHERE, NO_OPERATIONS_ASKED, NameSet, Scope
@@ -92,3 +94,14 @@ def test_clients_with_the_same_rights_share_a_list() -> None:
         assert (await encodings.all(shown, topics, NO_OPERATIONS_ASKED, EVERYWHERE))[1] == 20
 
     asyncio.run(run())
+
+
+async def test_topics_that_were_asked_for_by_name_are_forgotten_after_their_deletion():
+    encodings, visible = EncodedTopics(12), VisibleTopics(lambda: present, Mock())
+    for number in range(5000):
+        present = image(number, only := topic(number))
+        encodings.forget_former(present)
+        await encodings.topic(Shown(), only, NO_OPERATIONS_ASKED)
+        visible.one(None, only.name)
+    assert len(encodings._known) < 2500
+    assert len(visible._healths) <= 3

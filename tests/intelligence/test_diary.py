@@ -76,6 +76,7 @@ def test_the_course_of_a_day_is_what_all_nodes_used() -> None:
         for node in (1, 2):
             course.take(parse(told(node, minute, {0: busy(100 * node)}, cpu=30)))
     course.take(parse(pack(2, 2 * DAY - 20, Span(60, None, {}))))
+    assert len(course._steps) < 26 * 6, "old steps go, also if nothing asks for the past"
     past = course.past(2 * DAY * 60_000)
     assert [(round(ago), round(used)) for ago, used in past["network"][-3:]] == [(1500, 300), (900, 100), (300, 300)]
     assert [round(ago) for ago, _ in past["cpu"][-2:]] == [1500, 300], "what one does not know the sum does not know"

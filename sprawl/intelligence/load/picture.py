@@ -51,13 +51,17 @@ class ClusterUsage:
 
     def take(self, report: LoadReport) -> None:
         step = report.minute // STEP_MINUTES
+        if step not in self._steps:
+            self._forget_old(report.minute)
         self._steps.setdefault(step, {})[report.node] = float(report.load[:2].sum()), report.cpu
+
+    def _forget_old(self, minute: float) -> None:
+        oldest = (minute - KEPT_MINUTES) // STEP_MINUTES
+        self._steps = {step: nodes for step, nodes in self._steps.items() if step >= oldest}
 
     def past(self, now_ms: int) -> Past:
         now = now_ms / MINUTE_MS
-        oldest = (now - KEPT_MINUTES) // STEP_MINUTES
-        for step in [step for step in self._steps if step < oldest]:
-            del self._steps[step]
+        self._forget_old(now)
         found: dict[str, list[tuple[float, float]]] = {"network": [], "cpu": []}
         for step, nodes in sorted(self._steps.items()):
             ago = 60 * (now - (step + 0.5) * STEP_MINUTES)
