@@ -23,7 +23,16 @@ def main() -> None:
     if alone:
         start_others(scale, name, int(pods))
     else:
-        scale.ask("PATCH", f"/{name}/scale", json.dumps({"spec": {"replicas": int(pods)}}).encode())
+        resize(scale, name, int(pods), "" if sys.stdin.isatty() else sys.stdin.readline())
+
+
+def resize(scale: Resources, name: str, pods: int, order: str) -> None:
+    """`order` is the controller's JSON, or empty. The controller counts nodes, and a pod's node may be unregistered."""
+    if order and json.loads(order)["leaving"] != pods:
+        present = scale.ask("GET", f"/{name}/scale")["spec"]["replicas"]
+        if pods < present:
+            sys.exit(f"{name} keeps its {present} pods, because {pods} would remove a node that is not drained")
+    scale.ask("PATCH", f"/{name}/scale", json.dumps({"spec": {"replicas": pods}}).encode())
 
 
 def start_others(scale: Resources, name: str, pods: int) -> None:

@@ -9,11 +9,13 @@ import runpy
 import shutil
 import subprocess
 import threading
+from contextlib import nullcontext
 from functools import cache
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, ClassVar
+from unittest.mock import Mock
 
 import pytest
 import yaml  # type: ignore[import-untyped]
@@ -413,6 +415,18 @@ def test_only_a_lone_pod_starts_others(present: int, expected: int, monkeypatch:
         program["start_others"](sets, "sprawl", 3)
         server.shutdown()
     assert Scale.pods == expected
+
+
+@pytest.mark.parametrize(
+    ("pods", "leaving", "is_done"), [(6, None, True), (4, 4, True), (4, None, False), (3, 4, False)]
+)
+def test_five_pods_lose_only_the_drained_one(pods, leaving, is_done, monkeypatch):
+    monkeypatch.syspath_prepend(str(DEPLOY / "docker"))
+    program = runpy.run_path(str(DEPLOY / "docker" / "kubernetes_scale.py"))
+    sets = Mock(**{"ask.return_value": {"spec": {"replicas": 5}}})
+    with nullcontext() if is_done else pytest.raises(SystemExit, match="keeps its 5 pods"):
+        program["resize"](sets, "sprawl", pods, json.dumps({"leaving": leaving}))
+    assert (sets.ask.call_args.args[0] == "PATCH") == is_done
 
 
 def test_certificates_and_users_close_every_listener(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ afterwards."""
 from __future__ import annotations
 
 from collections.abc import Collection
+from itertools import product
 
 import pytest
 
@@ -62,3 +63,16 @@ def test_the_next_controller_goes_on_with_what_was_leaving() -> None:
 def test_a_command_with_a_quote_too_many_is_refused_as_a_setting() -> None:
     with pytest.raises(ConfigError, match="quotes match"):
         BrokerConfig.of({"sprawl.autoscale.command": "scale 'up"})
+
+
+def test_a_lower_number_only_ever_removes_the_empty_last_node_while_all_run():
+    subsets = [{node for node in (1, 2, 3, 4) if bits >> node & 1} for bits in range(0, 32, 2)]
+    removals = 0
+    for active, drained, holding, leaving, advised in product(subsets, subsets, subsets, (None, 3, 4), (1, 3, 4)):
+        step = Steps(leaving).next(0, nodes(active, drained, holding), advised)
+        if isinstance(step, CallCommand) and step.nodes < 4:
+            assert (step, len(active), 4 in drained, 4 in holding) == (CallCommand(3, 4), 4, True, False)
+            removals += 1
+        if isinstance(step, DrainNode):
+            assert (step.node, active >= {1, 2, 3}) == (4, True)
+    assert removals

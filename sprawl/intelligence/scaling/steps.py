@@ -3,6 +3,8 @@
 - More nodes needed: the command is called. A node that is being drained stays.
 - Fewer nodes needed: the node with the highest id is drained, because Kubernetes' stateful sets remove that one. Once
   it is empty, the command is called. Once it is gone, it is unregistered, so that a new node can use its id.
+- Only that call has a number below the registered nodes, because a node that is down still has its pod. No node leaves
+  while another one is down.
 
 A command without a visible effect is called again after a while. An instance belongs to one term of a controller. It
 learns from the event log which node is leaving (`service.py`).
@@ -55,6 +57,10 @@ class Nodes:
     holding: Collection[int]
     """Nodes that hold any replica."""
 
+    def may_lose(self, node: int) -> bool:
+        """Returns True if a lower number would remove this node, and all others run."""
+        return node == max(self.registered) and all(other in self.active for other in self.registered if other != node)
+
 
 class Steps:
     def __init__(self, leaving: int | None = None) -> None:
@@ -72,8 +78,9 @@ class Steps:
         if self.leaving is not None:
             return self._let_go(now, self.leaving, nodes, needed=advised > len(taking_part))
         if advised > len(taking_part):
-            return self._call(now, CallCommand(len(nodes.active) + advised - len(taking_part)))
-        if advised < len(taking_part):
+            wanted = len(nodes.active) + advised - len(taking_part)
+            return self._call(now, CallCommand(max(wanted, len(nodes.registered))))
+        if advised < len(taking_part) and nodes.may_lose(taking_part[-1]):
             self.leaving = taking_part[-1]
             return DrainNode(taking_part[-1])
         return None
@@ -81,7 +88,7 @@ class Steps:
     def _let_go(self, now: float, leaving: int, nodes: Nodes, *, needed: bool) -> Step | None:
         if leaving not in nodes.active and leaving not in nodes.holding:
             return ForgetNode(leaving)
-        if needed or self._keeping:
+        if needed or self._keeping or not nodes.may_lose(leaving):
             self._keeping = True
             return KeepNode(leaving)
         if leaving not in nodes.drained:
