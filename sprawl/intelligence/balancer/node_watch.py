@@ -7,7 +7,7 @@ afterwards, although they send no more.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection
+from collections.abc import Collection, Set
 from dataclasses import dataclass
 from statistics import median
 from typing import Final
@@ -105,6 +105,7 @@ class NodeWatch:
         self._outdated = 0
         """Samples until nodes have reported a whole minute after the last moves."""
         self._check: _PlanCheck | None = None
+        self._active: Set[int] = frozenset()
 
     @property
     def needs_recent_load(self) -> bool:
@@ -126,6 +127,12 @@ class NodeWatch:
         before = list(self._services)[-max(self._overloaded, 2) :]
         self._check = _PlanCheck(plan, ClientService.usual(before)) if before and is_for_load else None
         self._outdated = _REPORTED_SAMPLES if before else 0
+
+    def note_nodes(self, active: Set[int]) -> None:
+        """Gives up the check of a plan if a node has gone, because the latency then says nothing about the plan."""
+        if self._active - active:
+            self._check = None
+        self._active = active
 
     def sample(self, loads: Collection[NodeLoad], *, is_settled: bool = True) -> PlanVerdict | None:
         """Takes the figures of the nodes, and returns a verdict when one is due.

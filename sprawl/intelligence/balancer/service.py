@@ -138,6 +138,7 @@ class BalancerService:
         answers = await self._calls.ask(LOAD, NoQuery())
         loads = [load for load in answers.by_node.values() if load is not None]
         async with self._busy:
+            self._watch.note_nodes({*answers.by_node, *answers.silent})
             verdict = self._watch.sample(loads, is_settled=not answers.silent and not self._is_copying())
             if verdict is not None:
                 await self._judge(verdict)

@@ -39,13 +39,13 @@ function Nodes({ nodes }) {
 }
 
 function Size({ size, now }) {
-  const hours = size.hours;
-  if (hours.length < 2) return null;
+  if (size.hours.length < 2) return null;
+  const hours = [{ in: 0, nodes: size.advised }, ...size.hours];
   const series = [
-    { label: "Brokers needed", colour: "--accent", values: hours.map((each) => each.nodes), fill: true },
+    { label: "Brokers needed by then", colour: "--accent", values: hours.map((each) => each.nodes), fill: true },
     { label: "Brokers now", colour: "--second", values: hours.map(() => size.nodes), dash: [5, 5] },
   ];
-  return html`<${Panel} title="Size of the cluster" note=${visible(size.reason)}>
+  return html`<${Panel} title="Size of the cluster" note=${`advised now: ${size.advised}; ${visible(size.reason)}`}>
     <${Chart} label="Brokers needed in the next hours" times=${hours.map((each) => now + each.in * 60 * MINUTE)} series=${series}
       format=${(value) => (value === null ? "–" : String(Math.round(value)))} last="at the end" />
   <//>`;
