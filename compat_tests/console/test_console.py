@@ -487,12 +487,26 @@ def test_offsets_are_reset_once_their_consequence_is_shown(page: Browser) -> Non
         page.open(f"{url}/console/#/groups/orders-reader")
         page.click("button", "Reset offsets")
         page.shows("In 2 partitions, the group reads 800 records again.", "The group has 3 members")
-        assert page.run("return document.querySelector('dialog .primary').disabled")
-        group["members"] = []
-        page.shows("0 members")
         page.click("dialog .primary")
         page.find("body:not(:has(dialog))")
-        assert asked == [{"to": "earliest", "plan": True}, {"to": "earliest"}]
+        assert asked == [{"to": "earliest", "live": True, "plan": True}, {"to": "earliest", "live": True}]
+
+
+def test_a_group_is_paused_and_shows_the_member_that_still_reads(page: Browser) -> None:
+    cluster = PretendedCluster()
+    status = {"pause": None, "holders": [{"id": "m", "client_id": "billing-7", "host": "/10.0.3.17"}]}
+
+    def pause(id: str, **body: Any) -> Any:
+        status["pause"] = {"user": "User:ada", "reason": f"<b>{body['seconds']}</b>", "until": None}
+        return status
+
+    cluster.answers["/v1/groups/{id}/pause"] = lambda id: status
+    cluster.posts["/v1/groups/{id}/pause"] = pause
+    with served(cluster) as url:
+        page.open(f"{url}/console/#/groups/orders-reader")
+        page.click("button", "Pause")
+        page.click("dialog .primary")
+        page.shows("by User:ada until a resume (<b>1800</b>)", "Still with partitions: billing-7@10.0.3.17", "Resume")
 
 
 def test_the_worst_group_comes_first_and_is_cured_by_a_plan(page: Browser) -> None:

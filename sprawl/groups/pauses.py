@@ -61,9 +61,13 @@ def holders(group: AnyGroup) -> list[RebalanceMember]:
 
 
 def _may_read(group: ClassicGroup, member: GroupMember) -> bool:
-    """An eager member gives up its partitions before it joins. A cooperative one reports those that it keeps."""
-    if member.join_ticket is None and (assigned_partitions(member.assignment) or group.awaits_sync(member.member_id)):
-        return True
+    """An eager member gives up its partitions before it joins."""
+    is_assigned = bool(assigned_partitions(member.assignment)) or group.awaits_sync(member.member_id)
+    return (is_assigned and member.join_ticket is None) or _kept_partitions(member)
+
+
+def _kept_partitions(member: GroupMember) -> bool:
+    """A cooperative member reads on during a rebalance, and commits after it has got its empty assignment."""
     try:
         return any(read_subscription(member.strategies[0].metadata).owned.values())
     except ProtocolError:  # such a member cannot report partitions, so it is eager
@@ -91,7 +95,11 @@ def check_late_commit(group: AnyGroup, stored: StoredPause, member_id: str, *, t
     if not stored.has_moved or (group.is_empty and not (transactional and stored.is_paused)):
         return
     if isinstance(group, ClassicGroup):
-        readers = (member.member_id for member in group.members if assigned_partitions(member.assignment))
+        readers = (
+            member.member_id
+            for member in group.members
+            if assigned_partitions(member.assignment) or _kept_partitions(member)
+        )
     else:
         readers = (reader for reader in group.members if _has_partitions(group, reader))
     if not any(member_id in ("", reader) for reader in readers):

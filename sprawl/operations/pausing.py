@@ -21,7 +21,10 @@ T_co = TypeVar("T_co", covariant=True)
 LiveMove = Callable[[Mapping[Partition, int | None]], Awaitable[object]]
 """Sets the offsets of a paused group. None deletes an offset."""
 
-LIVE_EFFECT: Final = "the running members give up their partitions for the move, as in a rebalance"
+LIVE_EFFECT: Final = (
+    "the running members give up their partitions for the move, as in a rebalance. "
+    "Cooperative members of Java and franz-go repeat their last records, unless they commit at a revocation"
+)
 RELEASE_SECONDS: Final = 60
 """Time for the members to give up their partitions. The session of a crashed member lasts 45 s."""
 LIVE_SECONDS: Final = 2 * RELEASE_SECONDS

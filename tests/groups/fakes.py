@@ -263,7 +263,7 @@ class Coordinating:
             session_timeout_ms=fields.pop("session_timeout_ms", 10_000),
             rebalance_timeout_ms=60_000,
             protocol_type=fields.pop("protocol_type", "consumer"),
-            strategies=(Strategy("range", subscription(topics)),),
+            strategies=(Strategy("range", fields.pop("metadata", subscription(topics))),),
             fresh_id="client",
             must_return_with_id=False,
             **fields,

@@ -9,7 +9,7 @@ from sprawl.contract.pauses import PauseOptions
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.subscription import NO_PARTITIONS
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.messages import ConsumerProtocolAssignment
+from sprawl_protocol.messages import ConsumerProtocolAssignment, ConsumerProtocolSubscription
 from sprawl_protocol.messages.parts import TopicPartition
 from tests.groups.fakes import GROUP, QUICK, Coordinating, FakeLog, on_virtual_time, settle
 from tests.groups.test_coordinator import T0, refusal_of
@@ -152,3 +152,20 @@ async def test_groups_without_assignments_of_partitions_are_refused():
         await it.stable(protocol_type="connect")
         with pytest.raises(ApiError, match="'connect'"):
             await it.pause()
+
+
+@on_virtual_time
+async def test_a_cooperative_member_commits_after_its_empty_assignment_also_just_after_a_move():
+    owning = ConsumerProtocolSubscription(topics=["t"], owned_partitions=[TopicPartition(topic="t", partitions=[0])])
+    async with Pausing() as it:
+        member = await it.paused_member()
+        await it.move(3)
+        await it.resume()
+        member = await it.member(ALL, member)
+        await it.pause()
+        member = await it.join(member.member_id, metadata=b"\0\1" + owning.encode(1))
+        assert (await it.sync(member)).assignment == NO_PARTITIONS
+        assert not it.pauses.status(GROUP).stands_still
+        await it.commit(5, member)
+        await it.member(NO_PARTITIONS, member)
+        assert it.pauses.status(GROUP).stands_still

@@ -4,6 +4,7 @@
 import java.time.Duration;
 import java.util.*;
 import org.apache.kafka.clients.consumer.*;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 
 public final class Members {
@@ -28,7 +29,16 @@ public final class Members {
         for (int member = 0; member < 3; member++) {
             new Thread(() -> {
                 var consumer = new KafkaConsumer<byte[], byte[]>(settings(arguments));
-                consumer.subscribe(List.of(arguments[1]));
+                consumer.subscribe(List.of(arguments[1]), new ConsumerRebalanceListener() {
+                    public void onPartitionsAssigned(Collection<TopicPartition> partitions) {}
+
+                    // A cooperative member reads on after its automatic commit, until it has its new assignment.
+                    public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
+                        if (String.join(" ", arguments).contains("CooperativeStickyAssignor")) {
+                            consumer.commitSync();
+                        }
+                    }
+                });
                 while (true) {
                     consumer.poll(Duration.ofMillis(200)).forEach(Members::handle);
                 }

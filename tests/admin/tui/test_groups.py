@@ -12,6 +12,7 @@ from sprawl.admin.tui.views import groups
 from sprawl.contract.cures import Cure, CuredPartition, CureOptions, CurePlan
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.groups import LagRow
+from sprawl.contract.pauses import GroupPause, PauseOptions, PauseStatus
 from sprawl.contract.verdicts import GroupMemberChange, MemberChangeKind, VerdictKind
 from sprawl.operations.group_lags import Read, lags_of
 from sprawl.operations.groups import GroupMembers, GroupPosition, GroupProgress
@@ -59,3 +60,16 @@ async def test_a_group_shows_its_last_member_its_next_record_and_its_cure(monkey
     assert access.post.call_args.args[1] == CureOptions("resume", "orders", plan=True)
     await plan.do(access)
     assert access.post.call_args.args == ("/v1/groups/billing/cures", CureOptions("resume", "orders"))
+
+
+async def test_a_group_is_paused_with_its_length_and_reason_and_resumed():
+    http = AsyncMock(return_value=PauseStatus("a/b", GroupPause("User:ada", "", 0, None), 3, [], 0))
+    access = SimpleNamespace(session=SimpleNamespace(http=http, now_ms=lambda: 0))
+    changes = {change.key: change for change in groups.GroupsView().changes()}
+    row = SimpleNamespace(key="a/b")
+    with pytest.raises(ValueError, match="no duration"):
+        await changes["P"].plan(access, row, "30")
+    await (await changes["P"].plan(access, row, "1h30m no database")).do(access)
+    assert http.call_args.args == ("POST", "/v1/groups/a%2Fb/pause", PauseOptions(5400, "no database"))
+    await (await changes["R"].plan(access, row, "")).do(access)
+    assert http.call_args.args == ("DELETE", "/v1/groups/a%2Fb/pause")
