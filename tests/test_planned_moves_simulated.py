@@ -18,7 +18,7 @@ from sprawl_protocol.messages import (
 from tests.test_reassignment_simulated import Operator
 from tools.simulate.clients import read_whole
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.leader_acks import TOPIC, LeaderAcks
+from tools.simulate.workloads.leader_acks import TOPIC, LeaderAcks
 from tools.simulated_runtime import Simulation
 
 MOVES = 8

@@ -18,8 +18,8 @@ from sprawl_protocol.messages import (
 from tests.test_transactional_offsets_simulated import GROUP
 from tests.test_transactions_simulated import Scene, disturb, tell
 from tools.simulate.clients import TOPIC
-from tools.simulate.sharers import Deliveries, Sharer
 from tools.simulate.transactions import ask_coordinator
+from tools.simulate.workloads.sharers import Deliveries, Sharer
 
 GROUP_KEY = 0
 PARTITIONS = range(3)

@@ -16,7 +16,7 @@ from tests.tiers.test_restore_simulated import backup_stands_still
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
-from tools.simulate.transfers import Transfers
+from tools.simulate.workloads.transfers import Transfers
 
 QUARTER_MS = 15 * 60_000
 DAY_MS = 86_400_000

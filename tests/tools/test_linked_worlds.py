@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tools.simulate.linked_worlds import MUTANTS, LinkedPlan, run_linked
+
 from tools.simulate.planting import planted
 
 

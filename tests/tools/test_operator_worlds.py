@@ -1,9 +1,9 @@
 """A few worlds with an operator. `python -m tools.simulate.operators` runs many, and `--mutants` all planted bugs."""
 
 import pytest
-
 from tools.simulate.operators.mutants import OPERATOR_MUTANTS
 from tools.simulate.operators.stories import STORIES, first_catch, run_story
+
 from tools.simulate.planting import planted
 
 

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import pytest
-
-from tools.simulate.pairs import scenes
 from tools.simulate.pairs.judge import difference
 from tools.simulate.pairs.mutants import RELAY_MUTANTS, first_catch
+
+from tools.simulate.pairs import scenes
 from tools.simulate.planting import planted
 
 

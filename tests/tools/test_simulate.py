@@ -10,12 +10,12 @@ from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
+from tools.simulate.ledger import keep, told
 
 from tools.simulate.catching import caught_by
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.damage import DiskDamage
 from tools.simulate.faults import FaultKind, schedule
-from tools.simulate.ledger import keep, told
 from tools.simulate.mutants import MUTANTS
 from tools.simulate.paces import PACES
 from tools.simulate.planting import Mutant, StaleMutantError, planted

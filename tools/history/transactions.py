@@ -38,6 +38,10 @@ class TransactionHistory:
     def acknowledge_commit(self, number: int) -> None:
         self._committed.add(number)
 
+    def excuse(self, number: int) -> None:
+        """Allows the loss of any records of a transaction. It still shows none twice, and none without a commit."""
+        self._partitions[number] = frozenset()
+
     @property
     def commits(self) -> int:
         return len(self._committed)

@@ -1,4 +1,5 @@
-"""Whole clusters in deterministic simulation: nodes, clients, faults, and the judgement of what was seen.
+"""Whole clusters on virtual time. A world has one story, and any workloads.
 
-`cluster.py` boots and restarts nodes; `clients.py` produces and consumes and writes down what it sees.
+A workload (`workload.py`) runs clients, and checks its own promise. A story (`story.py`) is what happens meanwhile.
+Read `run.py` first: it has the list of each, and composes them. `mutants` has the bugs that the worlds must catch.
 """

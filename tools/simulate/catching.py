@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Iterable
+from dataclasses import dataclass
 from typing import Final
 
-from tools.simulate.mutants import MUTANTS
-from tools.simulate.planting import planted
-from tools.simulate.run import plan, simulate
+from tools.simulate.planting import Mutant, planted
+from tools.simulate.run import STORIES, simulate
+from tools.simulate.stories.faults import FaultsStory
+from tools.simulate.world import WorldPlan
 
 _PACES: Final = (("dense", 25.0), ("calm", 60.0))
 """Paces in turn, with their seconds of faults. Some bugs need quiet phases, because disks are wiped only then."""
@@ -21,14 +23,20 @@ class MutantVerdict:
     problem: str
 
 
-def caught_by(name: str, first: int, seeds: int, share: float = 1.0) -> MutantVerdict:
-    """Tries `seeds` seeds from `first` on. `share`: of the usual time of a world."""
-    (mutant,) = (each for each in MUTANTS if each.name == name)
-    for seed in range(first, first + seeds):
+def revealing_world(mutant: Mutant, seed: int) -> WorldPlan:
+    options = dict(mutant.world)
+    if issubclass(STORIES[mutant.story], FaultsStory):
         pace, seconds = _PACES[seed % len(_PACES)]
-        world = replace(plan(seed, share * seconds, pace=pace, kinds=mutant.kinds), **mutant.world)
+        options = {"pace": pace, "seconds": seconds, "kinds": mutant.kinds} | options
+    of_plan = {name: options.pop(name) for name in ("seconds", "workloads") if name in options}
+    return WorldPlan(mutant.story, seed, options=options, **of_plan)
+
+
+def caught_by(mutant: Mutant, seeds: Iterable[int]) -> MutantVerdict:
+    for seed in seeds:
+        world = revealing_world(mutant, seed)
         with planted(mutant):
             problem = simulate(world).problem
         if problem and not simulate(world).problem:
-            return MutantVerdict(name, seed, problem)
-    return MutantVerdict(name, None, "")
+            return MutantVerdict(mutant.name, seed, problem)
+    return MutantVerdict(mutant.name, None, "")

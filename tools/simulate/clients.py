@@ -10,8 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
 
 from sprawl.wire.client import ClientError, KafkaClient
+from sprawl.wire.sasl import Credentials, prove
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     CreatableTopic,
@@ -59,6 +61,14 @@ class Seen:
     """Gets the offset of each acknowledgement when it arrives."""
 
 
+class NamesWithLogin(list[str]):
+    """The names of nodes whose clients must log in."""
+
+    def __init__(self, names: list[str], login: Credentials) -> None:
+        super().__init__(names)
+        self.login = login
+
+
 class ClientLinks:
     """One client connection per node, made again when it breaks."""
 
@@ -73,7 +83,10 @@ class ClientLinks:
         client = self._clients.get(name)
         if client is None or not client.connected:
             client = KafkaClient(self._runtime, timeout=CLIENT_TIMEOUT)
-            await client.connect(name, PORT)
+            log_in = None
+            if isinstance(self._names, NamesWithLogin):
+                log_in = partial(prove, client, self._names.login, self._runtime.token_bytes(24))
+            await client.connect(name, PORT, log_in)
             self._clients[name] = client
         return client
 

@@ -32,6 +32,7 @@ from sprawl_protocol.records import headers, records_of
 from tools.history.entries import Entry
 from tools.history.ledger import HistoryError, Ledger
 from tools.simulate.clients import ClientLinks
+from tools.simulate.commits import CommitJournal
 from tools.simulated_runtime import SimulatedRuntime
 
 _PAUSE: Final = 0.1
@@ -183,6 +184,7 @@ class SimulatedCommitter:
         self._coordinator = ""
         self.acknowledged = -1
         self.sent = -1
+        self.journal = CommitJournal(group, topic, partition)
         self.unknown: set[int] = set()
         """Commits that were not answered: they may take effect at any time."""
 
@@ -203,18 +205,6 @@ class SimulatedCommitter:
         elif not await self.look(client):
             self._coordinator = ""
 
-    async def settle(self) -> None:
-        """Reads at the end until there is an answer. Raises `HistoryError`."""
-        while True:
-            try:
-                client = await self._client()
-                if client is not None and await self.look(client):
-                    return
-                self._coordinator = ""
-            except (ClientError, OSError):
-                self._coordinator = ""
-            await asyncio.sleep(_PAUSE)
-
     async def _client(self) -> KafkaClient | None:
         if not self._coordinator:
             client = await self._links.any()
@@ -230,6 +220,7 @@ class SimulatedCommitter:
     async def _commit(self, client: KafkaClient) -> None:
         wanted = self.sent = self.sent + 1
         self.unknown.add(wanted)
+        self.journal.sent(wanted)
         partition = OffsetCommitRequestPartition(partition_index=self._partition, committed_offset=wanted)
         answer = await client.request(
             OffsetCommitRequest(
@@ -243,6 +234,7 @@ class SimulatedCommitter:
         else:
             self.acknowledged = wanted
             self.unknown.discard(wanted)
+            self.journal.acknowledged(wanted, self._runtime.clock.monotonic())
 
     async def look(self, client: KafkaClient) -> bool:
         """Returns True if there was an answer. Raises `HistoryError` if an acknowledged record is missing."""

@@ -67,7 +67,6 @@ class FaultKind(Enum):
     STORE_CUT = "store-cut"
     CACHES_LOST = "caches-lost"
     MOVES = "moves"
-    RESTORE = "restore"
     MACHINE_CRASH = "machine-crash"
     MACHINE_CUT = "machine-cut"
     MACHINE_RESTART = "machine-restart"
@@ -83,8 +82,6 @@ OF_MACHINES: Final = frozenset({FaultKind.MACHINE_CRASH, FaultKind.MACHINE_CUT, 
 """Faults that strike all nodes of a machine or a rack, in worlds with machines."""
 OF_FIREWALLS: Final = frozenset({FaultKind.REJECT, FaultKind.MTU, FaultKind.LINK, FaultKind.COORDINATORS})
 """Faults that leave a former leader within the reach of clients, in worlds with firewalls."""
-AT_THE_END: Final = frozenset({FaultKind.RESTORE})
-"""Faults that end their world. `run.py` carries them out."""
 LOSES_RECORDS: Final = frozenset({FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION})
 """Faults after which one replica may lack what it had. The last in-sync replica may be that one."""
 _LONGEST: Final = 8.0
@@ -136,14 +133,15 @@ class Nemesis:
         whole: Callable[[], bool],
         leaders: Callable[[], list[int]],
         replicas: Callable[[], list[tuple[int, ...]]],
+        fired: Counter[str],
     ) -> None:
         """`whole`: whether every replica is in sync, so that the loss of any one disk can be borne. `leaders`: the
-        nodes whom it hurts most. `replicas`: of each partition, where they are."""
+        nodes whom it hurts most. `replicas`: of each partition, where they are. `fired` counts the faults."""
         self._replicas = replicas
         self._leaders = leaders
         self._going_on = 0
         self._last_over = 0.0
-        self.fired: Counter[FaultKind] = Counter()
+        self._fired = fired
         self._world = world
         self._cluster = cluster
         self._damage = DiskDamage(cluster, whole)
@@ -215,7 +213,7 @@ class Nemesis:
         self._going_on += 1
         try:
             if await self._acts[fault.kind](random.Random(fault.salt), fault.length):
-                self.fired[fault.kind] += 1
+                self._fired[fault.kind.value] += 1
         finally:
             self._going_on -= 1
             self._last_over = self._world.now
@@ -233,6 +231,13 @@ class Nemesis:
         self._damage.attend()
 
     def heal(self) -> None:
+        self.heal_surroundings()
+        for member in self._members():
+            if not member.up:
+                member.restart()
+
+    def heal_surroundings(self) -> None:
+        """Ends all faults, but starts no node."""
         self._last_over = self._world.now
         self._damage.last_fault_over()
         self._world.links.heal()
@@ -245,9 +250,6 @@ class Nemesis:
             member.machine.resume()
             member.machine.disk.heal()
             member.machine.disk.capacity = _AMPLE
-        for member in self._members():
-            if not member.up:
-                member.restart()
 
     def _members(self) -> list[SimulatedMember]:
         return list(self._cluster.members.values())

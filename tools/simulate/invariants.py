@@ -62,8 +62,8 @@ class Invariants:
         self._led_since: dict[tuple[TopicIdPartition, int], tuple[float, int]] = {}
         """Time at which the leader of an epoch was elected."""
         self._newest_epochs: dict[TopicIdPartition, int] = {}
-        self._noted = -1
-        """The newest metadata offset from which leaders were noted."""
+        self._noted: MetadataImage | None = None
+        """The newest metadata from which leaders were noted."""
         cluster.on_image = self._note_leaders
         self._quorum_leaders: dict[int, int] = {}
         self._metadata: dict[int, tuple[int, int]] = {}
@@ -254,9 +254,9 @@ class Invariants:
             raise InvariantError(f"{topic}-{key[1]} has two leaders in epoch {epoch}: nodes {known} and {leader}")
 
     def _note_leaders(self, image: MetadataImage) -> None:
-        if image.offset <= self._noted:
+        if self._noted is not None and image.offset <= self._noted.offset:
             return
-        self._noted = image.offset
+        self._noted = image
         now = self._cluster.world.driver.runtime.clock.monotonic()
         for topic in image.topics.values():
             for each in topic.partitions:
@@ -301,7 +301,7 @@ class Invariants:
 
     def agreed_epoch(self, group: str) -> int | None:
         """Returns the leader epoch of the group's coordinator, or None if a node does not know it yet."""
-        image = self._newest
+        image = self._noted
         topic = image.topics.get(GROUPS_TOPIC) if image is not None else None
         if topic is None:
             return None

@@ -25,9 +25,10 @@ from sprawl.controller.slow_disks import stepped_aside
 from sprawl.gossip.sync_times import FIRST_PROBATION, LONGEST_PROBATION
 from sprawl.metadata.image import MetadataImage, PartitionImage
 from sprawl.metadata.own_settings import topic_settings
-from tools.simulate.clients import TOPIC, ClientLinks, create
+from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.invariants import InvariantError, Invariants
+from tools.simulate.workload import RECORDS
 
 LEAST_SECONDS: Final = 45.0
 """Length of the shortest world with limps."""
@@ -40,7 +41,7 @@ _NEWS_SECONDS: Final = 3.0
 _MIN_ISR: Final = 2
 _PAIRS: Final = "pairs"
 """A topic that needs both of its replicas."""
-_CHECKED_TOPICS: Final = (_PAIRS, TOPIC)
+_CHECKED_TOPICS: Final = (_PAIRS, RECORDS)
 
 
 class LimpKind(Enum):
@@ -112,7 +113,7 @@ class LimpingDisks:
             await create(links, partitions=len(self._cluster.members), replicas=2, min_isr=_MIN_ISR, topic=_PAIRS)
 
     async def run(self) -> None:
-        """Runs until it is cancelled. Raises `InvariantError`."""
+        """Raises `InvariantError`."""
         began = self._cluster.world.now
         for limp in self._limps:
             await asyncio.sleep(max(began + limp.at - self._cluster.world.now, 0.0))
@@ -121,7 +122,6 @@ class LimpingDisks:
             finally:
                 for member in self._cluster.members.values():
                     slow_down(member, 0.0)
-        await asyncio.Event().wait()
 
     def look(self) -> None:
         """Raises `InvariantError`."""
@@ -175,7 +175,7 @@ class LimpingDisks:
         late = f"node {node} has limped for over {_STEP_ASIDE_SECONDS:g} s"
         if image.controller_id == node:
             raise InvariantError(f"{late}, and is the controller")
-        for name in _CHECKED_TOPICS:
+        for name in filter(image.topics.__contains__, _CHECKED_TOPICS):
             for partition in () if topic_settings(image, name).is_diskless else image.topics[name].partitions:
                 if partition.leader == node and len(partition.isr) > 1:
                     raise InvariantError(f"{late}, and leads {name}-{partition.index}")
@@ -201,21 +201,21 @@ class LimpingDisks:
         if before is not None and pairs is not None:
             for partition in pairs.partitions:
                 self._check_min_isr(image, before.partition(pairs.id, partition.index), partition)
-        orders = image.topics.get(TOPIC)
+        records = image.topics.get(RECORDS)
         if (
             before is not None
-            and orders is not None
-            and not (self._has_other_faults or topic_settings(image, TOPIC).is_diskless)
+            and records is not None
+            and not (self._has_other_faults or topic_settings(image, RECORDS).is_diskless)
         ):
-            for partition in orders.partitions:
-                self._check_joins(before.partition(orders.id, partition.index), partition)
+            for partition in records.partitions:
+                self._check_joins(before.partition(records.id, partition.index), partition)
 
     def _check_joins(self, before: PartitionImage | None, after: PartitionImage) -> None:
         if before is None or before.adding_replicas or len(before.isr) < _MIN_ISR:
             return
         for node in self._aside_since.keys() & set(after.isr).difference(before.isr):
             if self._cluster.world.now - self._aside_since[node] > _NEWS_SECONDS:
-                self._problems.append(f"node {node} is aside, and joins {before.isr} in {TOPIC}-{after.index}")
+                self._problems.append(f"node {node} is aside, and joins {before.isr} in {RECORDS}-{after.index}")
 
     def _check_min_isr(self, image: MetadataImage, before: PartitionImage | None, after: PartitionImage) -> None:
         """Looks at single changes in which a slow leader was replaced. A follower may also leave because it lags."""

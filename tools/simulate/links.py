@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from collections.abc import Callable, Mapping
 from itertools import product
 from typing import Any, Final, NamedTuple
 
@@ -70,11 +71,14 @@ def following_cluster(
     nodes: int,
     settings: dict[str, str] | None = None,
     open_store: OpenStore = open_store,
+    settings_of: Callable[[int], Mapping[str, str]] = lambda _: {},
 ) -> SimulatedCluster:
     """Returns a cluster on machines of its own that follows `source` from its first start on."""
     brokers = ",".join(f"{member.name}:{PORT}" for member in source.members.values())
     given = {"sprawl.follow": brokers, "default.replication.factor": str(min(nodes, 3)), **(settings or {})}
-    return SimulatedCluster(world, nodes, given, open_store=open_store, machines="m", cluster_id=_FOLLOWER_ID)
+    return SimulatedCluster(
+        world, nodes, given, open_store=open_store, machines="m", cluster_id=_FOLLOWER_ID, settings_of=settings_of
+    )
 
 
 def names_of(cluster: SimulatedCluster) -> list[str]:
@@ -123,7 +127,12 @@ async def send(
     links: ClientLinks, partition: int, now_ms: int, count: int = 1, *, acks: int = -1, topic: str = TOPIC
 ) -> int:
     """Sends one batch once. Returns the offset behind it. Raises `ClientError`, `KeyError`."""
-    data = PartitionProduceData(index=partition, records=bytes(build_batch([Record(0, now_ms, None, b"0")] * count)))
+    return await send_records(links, topic, partition, [Record(0, now_ms, None, b"0")] * count, acks) + count
+
+
+async def send_records(links: ClientLinks, topic: str, partition: int, records: list[Record], acks: int = -1) -> int:
+    """Returns the offset of the first record. Raises `ClientError`, `KeyError`."""
+    data = PartitionProduceData(index=partition, records=bytes(build_batch(records)))
     request = ProduceRequest(
         acks=acks, timeout_ms=2000, topic_data=[TopicProduceData(name=topic, partition_data=[data])]
     )
@@ -131,7 +140,7 @@ async def send(
     told = (await client.request(request, version=12, expect=ProduceResponse)).responses[0].partition_responses[0]
     if told.error_code:
         raise ClientError(f"the leader answers {told.error_code}")
-    return told.base_offset + count
+    return told.base_offset
 
 
 async def delete_records(links: ClientLinks, partition: int, offset: int) -> None:

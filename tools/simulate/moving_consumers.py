@@ -15,7 +15,6 @@ from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.link_incidents import LOOKS, eventually
 from tools.simulate.links import clients_of, log_bounds, names_of, order_until_done, send
-from tools.simulate.sharers import Deliveries, Sharer
 from tools.simulate.transactions import (
     TransactionError,
     TransactionWriter,
@@ -23,6 +22,7 @@ from tools.simulate.transactions import (
     read_committed,
     stable_offset,
 )
+from tools.simulate.workloads.sharers import Deliveries, Sharer
 from tools.simulated_runtime import SimulatedRuntime
 
 _WORKERS: Final = "workers"

@@ -15,6 +15,27 @@ from tools.simulate.node_timeouts import NodeTimeouts, long_timeouts
 
 
 @dataclass(frozen=True, slots=True)
+class ClientPace:
+    """Average seconds between two requests of one client."""
+
+    records: float
+    polls: float = 1.0
+    """0: a reader waits at the leader."""
+    commits: float = 2.0
+    beats: float = 2.0
+
+    @classmethod
+    def drawn(cls, rng: random.Random) -> ClientPace:
+        """Draws each pace by itself, so that slow readers meet fast producers."""
+        return cls(
+            records=rng.choice([0.5, 1.0, 3.0]),
+            polls=rng.choice([0.5, 2.0, 15.0]),
+            commits=rng.choice([1.0, 4.0]),
+            beats=rng.choice([1.0, 3.0]),
+        )
+
+
+@dataclass(frozen=True, slots=True)
 class WorldPace:
     """Seconds from one to the next; where there are several, one is drawn."""
 

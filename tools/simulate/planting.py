@@ -35,9 +35,10 @@ class Mutant:
     kinds: tuple[FaultKind, ...] | None = None
     """Kinds of faults that reveal the bug; None: any."""
     world: Mapping[str, Any] = field(default_factory=dict)
-    """Fields of `Plan` in worlds that reveal the bug soon."""
+    """Options of the worlds that reveal the bug soon, and their `workloads` and `seconds`."""
     also: Mutant | None = None
     """Another change that belongs to the bug."""
+    story: str = "faults"
 
 
 @contextmanager

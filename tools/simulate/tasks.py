@@ -65,6 +65,10 @@ class TaskHistory:
 
     # -- offsets ----------------------------------------------------------------------------------------------------
 
+    def inherit(self, task: int, offset: int) -> None:
+        """Notes an offset that was committed before this history began."""
+        self._progress[task] = TaskProgress(acknowledged=offset)
+
     def begins(self, member: str, task: int, offset: int) -> None:
         """The new owner of a task is told the committed offset. Raises `HistoryError`."""
         progress = self._progress[task]

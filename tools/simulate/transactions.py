@@ -262,10 +262,10 @@ async def ask_coordinator(
         await asyncio.sleep(PAUSE)
 
 
-async def stable_offset(links: ClientLinks, group: str, topic: str = TOPIC) -> int:
-    """Returns the group's committed offset of partition 0, or -1, once no transaction can change it any more."""
+async def stable_offset(links: ClientLinks, group: str, topic: str = TOPIC, partition: int = 0) -> int:
+    """Returns the group's committed offset, or -1, once no transaction can change it any more."""
     asked = OffsetFetchRequestGroup(
-        group_id=group, topics=[OffsetFetchRequestTopics(name=topic, partition_indexes=[0])]
+        group_id=group, topics=[OffsetFetchRequestTopics(name=topic, partition_indexes=[partition])]
     )
 
     def error_of(answer: Any) -> int:

@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-import math
 import re
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from itertools import count
 from typing import Any, Final, NamedTuple
 
@@ -25,6 +23,7 @@ from sprawl_protocol.records import Record, build_batch
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import ClientLinks
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.losses import Booking, ValuePlace, WrittenValue
 from tools.simulate.transactions import TransactionError, TransactionWriter, ask_coordinator
 from tools.simulated_runtime import NodeDownError
 
@@ -39,30 +38,6 @@ _PADDING: Final = b"." * 1000
 """Fills the segments of one partition of the ledger sooner, so that its uploads are ahead."""
 _PAUSE: Final = 0.8
 _ANSWER_SECONDS: Final = 3.0
-
-
-class ValuePlace(NamedTuple):
-    topic: str
-    partition: int
-
-
-@dataclass(frozen=True, slots=True)
-class WrittenValue:
-    value: bytes = field(repr=False)
-    place: ValuePlace
-    offset: int
-    sent_at: float
-    acknowledged_at: float
-
-
-@dataclass(slots=True)
-class Booking:
-    """One transaction."""
-
-    producer_id: int
-    parts: list[WrittenValue] = field(default_factory=list)
-    commit_sent_at: float = math.inf
-    committed_at: float = math.inf
 
 
 class AcknowledgedSchema(NamedTuple):

@@ -15,7 +15,6 @@ import json
 import math
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
 from typing import Final
 
 from sprawl.wire.client import ClientError
@@ -24,6 +23,7 @@ from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchResponse
 from sprawl_protocol.records import headers, records_of
 from sprawl_protocol.transaction_markers import ReadCommitted
 from tools.history.ledger import HistoryError
+from tools.simulate.losses import PlanPromise, ValuePlace, WrittenValue
 from tools.simulate.objects import Bucket
 from tools.simulate.operators.applications import (
     GROUP,
@@ -31,30 +31,10 @@ from tools.simulate.operators.applications import (
     RETRY_SECONDS,
     VALUE,
     Applications,
-    Booking,
-    ValuePlace,
-    WrittenValue,
 )
 from tools.simulate.transactions import stable_offset
 
 _READ_SECONDS: Final = 120.0
-
-
-@dataclass(frozen=True, slots=True)
-class PlanPromise:
-    """The plan of a repair, in the world's time. The defaults allow no loss."""
-
-    at: float = -math.inf
-    """Time of the repair. The plan excuses nothing that was sent later."""
-    keeps: Callable[[WrittenValue], bool] = lambda _: True
-    may_split: Callable[[Booking], bool] = lambda _: False
-    schemas_until: float = math.inf
-    commits_until: float = math.inf
-    skips_no_work: bool = True
-    lost_topics: Collection[str] = field(default=())
-
-    def covers(self, written: WrittenValue) -> bool:
-        return written.acknowledged_at > self.at or self.keeps(written)
 
 
 class OperatorJudge:
@@ -120,11 +100,11 @@ class OperatorJudge:
         journal = self._journal
         committed = await stable_offset(self._links, GROUP, ORDERS)
         promised = max((offset for at, offset in journal.commits if at < min(began, promise.commits_until)), default=-1)
-        if committed < promised:
+        if committed < min(promised, promise.moved_offsets.get((GROUP, ORDERS, 0), promised)):
             raise HistoryError(f"the group is at {committed}, but has committed {promised}")
         for order, invoice in list(journal.invoices.items()):
             if invoice not in self._offsets:
-                if promise.skips_no_work and self._offsets.get(order, committed) < committed:
+                if not promise.may_skip(GROUP) and self._offsets.get(order, committed) < committed:
                     raise HistoryError(f"work is skipped: the group is at {committed}, and {order!r} has no invoice")
                 del journal.invoices[order]
         journal.commits.clear()

@@ -29,17 +29,20 @@ _ANSWER_SECONDS: Final = 5.0
 _PATIENCE_SECONDS: Final = 150.0
 
 
-def maintenance_story(rng: random.Random) -> OperatorStory:
-    second: Sequence[Step] = rng.choice([(), (add_machine,), *[(add_machine, lose_second_machine)] * 2])
-    rest: Step = rng.choice([grow, grow_and_evict, grow_and_evict])
-    stops: list[Step] = [stop_together, stop_together, update_beside_a_dead_machine, abandon_a_stop]
-    return OperatorStory(
-        (*second, rest, *rng.sample(stops, 2)),
-        nodes=1,
-        replicas=-1,
-        tiered=rng.random() < 0.2,
-        settings={"min.insync.replicas": "2", "sprawl.rebuild.partitions.max": str(rng.choice([1, 1, 4]))},
-    )
+class MaintenanceStory(OperatorWorld):
+    name = "maintenance"
+
+    def draw(self, rng: random.Random) -> OperatorStory:
+        second: Sequence[Step] = rng.choice([(), (add_machine,), *[(add_machine, lose_second_machine)] * 2])
+        rest: Step = rng.choice([grow, grow_and_evict, grow_and_evict])
+        stops: list[Step] = [stop_together, stop_together, update_beside_a_dead_machine, abandon_a_stop]
+        return OperatorStory(
+            (*second, rest, *rng.sample(stops, 2)),
+            nodes=1,
+            replicas=-1,
+            tiered=rng.random() < 0.2,
+            settings={"min.insync.replicas": "2", "sprawl.rebuild.partitions.max": str(rng.choice([1, 1, 4]))},
+        )
 
 
 # -- growth -----------------------------------------------------------------------------------------------------------

@@ -7,7 +7,6 @@ import math
 import random
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
-from datetime import datetime
 from typing import Any, Final, TypeVar
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
@@ -23,9 +22,16 @@ from sprawl.server.recovery.plan import RecoveryPlan
 from sprawl.server.recovery.stopped_nodes import RecoveryRefusedError
 from tools.history.ledger import HistoryError
 from tools.simulate.cluster import DIRECTORY, SimulatedMember
+from tools.simulate.losses import (
+    Booking,
+    PlanPromise,
+    ValuePlace,
+    WrittenValue,
+    promise_of_restore,
+    world_time,
+)
 from tools.simulate.objects import InMemory
-from tools.simulate.operators.applications import GROUP, INVOICES, LEDGER, Booking, ValuePlace, WrittenValue
-from tools.simulate.operators.judge import PlanPromise
+from tools.simulate.operators.applications import INVOICES, LEDGER
 from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld, Step
 from tools.simulate.tier import SETTINGS
 from tools.simulated_runtime import NodeDownError
@@ -34,32 +40,35 @@ from tools.simulated_runtime.tripwire import Tripwire
 T = TypeVar("T")
 _LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup.interval.ms": "1000"}
 """Offsets reach the bucket much sooner than records, as with the defaults."""
-_CLOCKS_DIFFER: Final = 1.0
 _RECOVERY_CHANGES: Final = 170
 _RESTORE_CHANGES: Final = 350
 """About the number of changes that a repair makes to its disk."""
 
 
-def repair_story(rng: random.Random) -> OperatorStory:
-    tiered = rng.random() < 0.8
-    first: Step = rng.choice([recover, recover, recover, recover_two, *[restore_all] * 3 * tiered])
-    later: list[Sequence[Step]] = [(), (), (replace_machines, recover), *[(restore_all,)] * tiered]
-    if first is recover:
-        later += [(lost_machines_return,), (recover_again,)] * 2
-    nodes = 4 if first is recover_two else rng.choice([1, 3, 3]) if first is restore_all else 3
-    replicas = min(nodes, rng.choice([1, 2, 3, 3, 3]))
-    return OperatorStory(
-        (first, *rng.choice(later)),
-        nodes=nodes,
-        replicas=replicas,
-        min_isr=min(replicas, rng.choice([1, 2])),
-        fault_pause=rng.choice([3.0, 6.0, 15.0]),
-        settings=_LATE_UPLOADS if first is restore_all else {},
-        tiered=tiered,
-        diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
-        second_region=tiered and rng.random() < 0.3,
-        tables=(NOTES, "late") if tiered and rng.random() < 0.3 else (),
-    )
+class RepairStory(OperatorWorld):
+    name = "repair"
+    turns = 4
+
+    def draw(self, rng: random.Random) -> OperatorStory:
+        tiered = rng.random() < 0.8
+        first: Step = rng.choice([recover, recover, recover, recover_two, *[restore_all] * 3 * tiered])
+        later: list[Sequence[Step]] = [(), (), (replace_machines, recover), *[(restore_all,)] * tiered]
+        if first is recover:
+            later += [(lost_machines_return,), (recover_again,)] * 2
+        nodes = 4 if first is recover_two else rng.choice([1, 3, 3]) if first is restore_all else 3
+        replicas = min(nodes, rng.choice([1, 2, 3, 3, 3]))
+        return OperatorStory(
+            (first, *rng.choice(later)),
+            nodes=nodes,
+            replicas=replicas,
+            min_isr=min(replicas, rng.choice([1, 2])),
+            fault_pause=rng.choice([3.0, 6.0, 15.0]),
+            settings=_LATE_UPLOADS if first is restore_all else {},
+            tiered=tiered,
+            diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
+            second_region=tiered and rng.random() < 0.3,
+            tables=(NOTES, "late") if tiered and rng.random() < 0.3 else (),
+        )
 
 
 # -- recovery ---------------------------------------------------------------------------------------------------------
@@ -184,6 +193,7 @@ async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMem
             await member.stop()
         world.take_out(member)
     world.names[:] = [next(member.name for member in world.cluster.members.values() if member not in survivors)]
+    await world.running.stop()
     await world.pause_billing()
     await asyncio.sleep(world.rng.uniform(1, 3))
     world.simulation.links.heal()
@@ -251,7 +261,7 @@ async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
 
 
 def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: dict[ValuePlace, int]) -> PlanPromise:
-    heard = _world_time(world, plan.heard_ms / 1000)
+    heard = world_time(world.simulation, plan.heard_ms / 1000)
     parts = {ValuePlace(part.topic.name, part.index): part for part in plan.partitions}
 
     def complete_until(topic: str) -> float:
@@ -266,21 +276,20 @@ def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: di
             return written.acknowledged_at < heard
         return written.offset < (part.end_offset or 0) and written.acknowledged_at < heard and not part.may_diverge
 
-    whole_until = min(complete_until(LEDGER), complete_until("__transaction_state"))
+    def may_split(booking: Booking) -> bool:
+        topics = {"__transaction_state", *(part.place.topic for part in booking.parts)}
+        return booking.committed_at >= min(map(complete_until, topics))
+
     return PlanPromise(
         world.simulation.now,
         keeps,
-        may_split=lambda booking: booking.committed_at >= whole_until,
+        may_split,
         schemas_until=complete_until("_schemas"),
         commits_until=complete_until("__consumer_offsets"),
-        skips_no_work=False,
-        lost_topics={place.topic for place in world.places if place not in parts},
+        may_skip=lambda group: True,
+        complete_until=complete_until,
+        has_topic=lambda topic: ValuePlace(topic, 0) in parts,
     )
-
-
-def _world_time(world: OperatorWorld, wall_seconds: float) -> float:
-    age = world.simulation.driver.runtime.clock.wall_ms() / 1000 - wall_seconds
-    return world.simulation.now - age - _CLOCKS_DIFFER
 
 
 # -- restore ----------------------------------------------------------------------------------------------------------
@@ -298,7 +307,7 @@ async def restore_all(world: OperatorWorld) -> None:
     await _lose_all_but(world, ())
     async with world.calm:
         member, plan = await _restore_on_new_machine(world)
-    await _resume(world, [member], _promise_of_restore(world, plan))
+    await _resume(world, [member], promise_of_restore(world.simulation, plan, world.is_diskless))
 
 
 async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember, RestoreReport]:
@@ -329,36 +338,3 @@ async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember
     world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))
     world.done["restore"] += 1
     return member, plan
-
-
-def _promise_of_restore(world: OperatorWorld, report: RestoreReport) -> PlanPromise:
-    def time_of(text: str | None) -> float:
-        return -math.inf if text is None else _world_time(world, datetime.fromisoformat(text).timestamp())
-
-    rows = {ValuePlace(row.topic, row.partition): row for row in report.partitions}
-    complete_until = time_of(report.complete_until)
-
-    def keeps(written: WrittenValue) -> bool:
-        row = rows.get(written.place)
-        if row is None or row.topic in report.topics_without_backup:
-            return False
-        is_promised = row.topic in world.story.diskless or written.acknowledged_at < complete_until
-        return is_promised or row.start <= written.offset < row.next_offset
-
-    def may_split(booking: Booking) -> bool:
-        return any(
-            (named.producer_id, named.topic, named.partition) == (booking.producer_id, *part.place)
-            and named.first_offset <= part.offset <= named.last_offset
-            for named in report.split_transactions.transactions
-            for part in booking.parts
-        )
-
-    return PlanPromise(
-        world.simulation.now,
-        keeps,
-        may_split,
-        schemas_until=complete_until,
-        commits_until=-math.inf if report.commits_rewound or report.commits_drawn_back else complete_until,
-        skips_no_work=GROUP not in report.groups_that_may_skip,
-        lost_topics={place.topic for place in world.places if place not in rows},
-    )

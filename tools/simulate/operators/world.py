@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
-from collections import Counter
+from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -17,12 +18,18 @@ from tools.history.ledger import HistoryError
 from tools.simulate.clients import create
 from tools.simulate.cluster import PORT, SimulatedCluster, SimulatedMember
 from tools.simulate.faults import FaultKind, Nemesis, SimulatedFault
+from tools.simulate.losses import PlanPromise, ValuePlace
 from tools.simulate.objects import Bucket, InMemory
-from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications, ValuePlace
-from tools.simulate.operators.judge import OperatorJudge, PlanPromise
+from tools.simulate.operators.applications import INVOICES, LEDGER, ORDERS, Applications
+from tools.simulate.operators.judge import OperatorJudge
 from tools.simulate.operators.table_judge import TableJudge
+from tools.simulate.paces import ClientPace
+from tools.simulate.story import Story
 from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
-from tools.simulated_runtime import Simulation
+from tools.simulate.workload import ClientStage, RunningWorkloads
+from tools.simulate.workloads.streams_group import streams_settings
+
+log = logging.getLogger(__name__)
 
 Step = Callable[["OperatorWorld"], Awaitable[None]]
 SECOND_REGION: Final = "s3://second/prefix"
@@ -84,34 +91,69 @@ class _Buckets(SimulatedTier):
         return await super().open(url, runtime)
 
 
-class OperatorWorld:
-    def __init__(self, simulation: Simulation, story: OperatorStory, rng: random.Random) -> None:
-        self.simulation = simulation
-        self.story = story
-        self.rng = rng
-        self.done = Counter[str]()
-        """Things that the operator did, for the report."""
+class OperatorWorld(Story):
+    """The applications go on through all steps. Workloads run until the first loss, and are checked after the last."""
+
+    running: RunningWorkloads
+
+    @abstractmethod
+    def draw(self, rng: random.Random) -> OperatorStory: ...
+
+    def build(self) -> ClientStage:
+        simulation, choices = self.simulation, self.choices
+        story = self.story = choices.with_options(self.draw(choices.rng("story")))
+        log.info("%s", story)
+        self.rng = choices.rng("operator")
+        pace = ClientPace.drawn(choices.rng("pace"))
         self.tier = _Buckets()
         second = {"sprawl.tier.replica.url": SECOND_REGION} if story.second_region else {}
         self.cluster = SimulatedCluster(
             simulation,
             story.nodes,
-            {**_SETTINGS, **second, "sprawl.table.url": _LAKE * bool(story.tables), **story.settings},
+            {
+                **_SETTINGS,
+                **streams_settings(pace),
+                **second,
+                "sprawl.table.url": _LAKE * bool(story.tables),
+                **story.settings,
+            },
             tier=self.tier if story.tiered else None,
-            settings_of=lambda node_id: {"sprawl.host": f"machine-{node_id}"},
+            settings_of=lambda node_id: {
+                "sprawl.host": f"machine-{node_id}",
+                **choices.start_settings(node_id, fixed=story.settings),
+            },
         )
         self.names = [member.name for member in self.cluster.members.values()]
         """The nodes of the present cluster. Clients know these only."""
         self.applications = Applications(self.cluster, self.names)
         self.judge = OperatorJudge(self.applications, (self.tier.bucket, self.tier.second), lambda: simulation.now)
         self.tables = TableJudge(self.tier.lake, simulation.driver.runtime)
-        self.nemesis = Nemesis(simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list)
+        self.nemesis = Nemesis(
+            simulation, self.cluster, bool, lambda: [m.node_id for m in self.members], list, self.done
+        )
         self.calm = asyncio.Lock()
         """No fault goes on while a step holds this lock."""
         self.places: list[ValuePlace] = []
-        self._tasks = asyncio.TaskGroup()
         self._running: dict[str, asyncio.Task[None]] = {}
         self._was_repaired = False
+        return ClientStage(
+            self.cluster,
+            self.names,
+            pace,
+            choices,
+            self._settings_of_workload,
+            replicas=story.replicas,
+            min_isr=story.min_isr,
+        )
+
+    def _settings_of_workload(self, topic: str) -> Mapping[str, str]:
+        if not self.story.tiered:
+            return {}
+        is_diskless = self.story.diskless and self.choices.rng(f"kind of {topic}").random() < 0.3
+        return DISKLESS_TOPIC_SETTINGS if is_diskless else TOPIC_SETTINGS
+
+    def is_diskless(self, topic: str) -> bool:
+        return topic in self.story.diskless or self.stage.is_diskless(topic)
 
     @property
     def members(self) -> list[SimulatedMember]:
@@ -123,26 +165,26 @@ class OperatorWorld:
         images = (member.node.image for member in self.members if member.up and member.node is not None)
         return max(filter(None, images), key=lambda image: image.offset, default=None)
 
-    async def run(self) -> None:
-        """Raises `HistoryError`, in a group."""
-        async with self._tasks:
-            await self._begin()
-            for step in self.story.steps:
-                await asyncio.sleep(self.rng.uniform(0, self.rng.choice([1, 10, 20]) if self.done else 12))
-                await step(self)
-            async with self.calm:
-                await asyncio.sleep(4)
-                await self.check()
-                await self.pause_applications()
-                if self._was_repaired and self.story.tiered:
-                    await asyncio.sleep(_SWEEPS_SECONDS)
-                    await self.judge.check(self.places, PlanPromise())
-                    self.judge.check_buckets()
-                    await self.tables.check()
-                await cancel_all(self._running.values())
-        self.cluster.stop()
+    async def play(self, workloads: RunningWorkloads) -> None:
+        self.running = workloads
+        await asyncio.sleep(4)
+        self._spawn("faults", self._disturb(random.Random(self.rng.random())))
+        for number, step in enumerate(self.story.steps):
+            await asyncio.sleep(self.rng.uniform(0, self.rng.choice([1, 10, 20]) if number else 12))
+            await step(self)
+        async with self.calm:
+            await workloads.stop()
+            await asyncio.sleep(4)
+            await self.check()
+            await self.pause_applications()
+            if self._was_repaired and self.story.tiered:
+                await asyncio.sleep(_SWEEPS_SECONDS)
+                await self.judge.check(self.places, PlanPromise())
+                self.judge.check_buckets()
+                await self.tables.check()
+            await cancel_all([self._running["faults"]])
 
-    async def _begin(self) -> None:
+    async def begin(self) -> None:
         self.cluster.start()
         self._spawn("service manager", self._keep_running())
         await self.until("all nodes are ready", lambda: all(member.ready for member in self.members))
@@ -152,11 +194,9 @@ class OperatorWorld:
         self._spawn(ORDERS, self.applications.bill())
         self._spawn(LEDGER, self.applications.book(self.rng.choice([1, 2])))
         self._spawn("schemas", self.applications.register())
-        await asyncio.sleep(4)
-        self._spawn("faults", self._disturb(random.Random(self.rng.random())))
 
     def _spawn(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        self._running[name] = self._tasks.create_task(work)
+        self._running[name] = self.spawn(work)
 
     async def pause_applications(self) -> None:
         await cancel_all(self._running[name] for name in (NOTES, ORDERS, "schemas"))
@@ -183,9 +223,11 @@ class OperatorWorld:
 
     async def check(self, promise: PlanPromise | None = None) -> None:
         """Lets the judge read everything. Without the `promise` of a repair, nothing may be lost."""
-        self._was_repaired |= promise is not None
+        if promise is not None:
+            self._was_repaired = True
+            self.running.losses.add(promise)
         promise = promise or PlanPromise()
-        self.places = [place for place in self.places if place.topic not in promise.lost_topics]
+        self.places = [place for place in self.places if promise.has_topic(place.topic)]
         await self.pause_billing()
         await self.judge.check(self.places, promise)
         self._spawn(ORDERS, self.applications.bill())

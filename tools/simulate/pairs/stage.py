@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Final
@@ -70,14 +70,20 @@ class PairedStage:
     """The node whose address clients know."""
     far: SimulatedMember
 
-    def __init__(self, world: Simulation, routing: str) -> None:
+    def __init__(
+        self, world: Simulation, routing: str, settings_of: Callable[[int], Mapping[str, str]] = lambda _: {}
+    ) -> None:
         self.world = world
         self.notes = ClientNotes()
         self.cluster = SimulatedCluster(
             world,
             3,
-            {**_SETTINGS, "sprawl.routing": routing},
-            settings_of=lambda node: {"listeners": f"SASL_PLAINTEXT://n{node}:{PORT}"},
+            {"sprawl.routing": routing},
+            settings_of=lambda node: {
+                **settings_of(node),
+                **_SETTINGS,
+                "listeners": f"SASL_PLAINTEXT://n{node}:{PORT}",
+            },
         )
         self._users: list[PairedUser] = []
         self._topics = 0

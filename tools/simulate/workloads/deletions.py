@@ -6,7 +6,6 @@ In: a cluster. Out: an error if its log begins before the last deletion, or uses
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from typing import Final
 
 from sprawl.wire.client import ClientError
@@ -21,41 +20,53 @@ from sprawl_protocol.messages import (
     ListOffsetsTopic,
 )
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, ClientLinks, Seen, SimulatedProducer, create
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.clients import PAUSE, Seen, SimulatedProducer
+from tools.simulate.losses import NamedLosses
+from tools.simulate.reading import read_numbers
+from tools.simulate.workload import ClientStage, Workload
 
 TOPIC: Final = "trimmed"
 _EARLIEST: Final = -2
 
 
-class Deletions:
-    def __init__(self, runtime: SimulatedRuntime, names: list[str], pause: float, settings: Mapping[str, str]) -> None:
-        """`pause`: seconds between two records."""
-        self._runtime = runtime
-        self._links = ClientLinks(runtime, names)
-        self._pause = pause
-        self._settings = settings
+class Deletions(Workload):
+    name = "trimmed"
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._pause = stage.pace.records
         self._seen = Seen()
-        self._producer = SimulatedProducer(runtime, names, 0, self._seen, topic=TOPIC, pause=pause)
+        self._producer = SimulatedProducer(stage.runtime, stage.names, 0, self._seen, topic=TOPIC, pause=self._pause)
         self._start = 0
         """The log may not begin before."""
         self._epoch = -1
         """Leader epoch in which it was so."""
+        self._deletions: list[tuple[float, int]] = []
+        """Time and offset of the acknowledged deletions."""
+        self._most_requested = 0
+
+    @property
+    def acknowledged(self) -> int:
+        return len(self._deletions)
+
+    async def begin(self) -> None:
+        await self._stage.create(TOPIC)
 
     async def run(self) -> None:
-        await self._make()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._producer.run())
             while True:
                 await asyncio.sleep(self._pause * 10 * self._runtime.rng.random())
                 await self._look(delete=True)
 
-    async def _make(self) -> None:
-        await create(self._links, partitions=1, replicas=3, min_isr=2, topic=TOPIC, settings=self._settings)
-
-    async def settle(self) -> None:
-        """Looks once more, when all is well. Raises `HistoryError`."""
-        await self._make()
+    async def check(self, losses: NamedLosses) -> None:
+        if losses:
+            self._start = max((start for at, start in self._deletions if losses.keeps_change(TOPIC, at)), default=0)
+            self._epoch = -1
+        stored = dict(await read_numbers(self._links, TOPIC))
+        for value, offset in losses.kept_offsets(TOPIC, self._seen.journal).items():
+            if offset >= self._most_requested and stored.get(offset) != value:
+                raise HistoryError(f"{TOPIC}: the record at offset {offset} is lost, and no client has deleted it")
         while not await self._look(delete=False):
             await asyncio.sleep(PAUSE)
         offsets = [offset for offset in self._seen.acknowledged.values() if offset >= 0]
@@ -86,8 +97,10 @@ class Deletions:
         known = list(self._seen.acknowledged.values())
         if delete and known:
             part = DeleteRecordsPartition(partition_index=0, offset=max(self._runtime.rng.choice(known[-5:]), 0))
+            self._most_requested = max(self._most_requested, part.offset)
             deletion = DeleteRecordsRequest(topics=[DeleteRecordsTopic(name=TOPIC, partitions=[part])], timeout_ms=2000)
             answer = (await client.request(deletion, expect=DeleteRecordsResponse)).topics[0].partitions[0]
             if not answer.error_code:
                 self._start, self._epoch = max(self._start, answer.low_watermark), max(self._epoch, epoch)
+                self._deletions.append((self._runtime.clock.monotonic(), self._start))
         return True

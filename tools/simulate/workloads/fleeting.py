@@ -8,7 +8,6 @@ topic that is gone by now has no place in the next.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from typing import Final
 from uuid import UUID
 
@@ -36,23 +35,27 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, ClientLinks
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.clients import PAUSE
+from tools.simulate.link_incidents import eventually
+from tools.simulate.losses import NamedLosses
+from tools.simulate.reading import read_numbers
+from tools.simulate.workload import ClientStage, Workload
 
 TOPIC: Final = "fleeting"
 _GONE: Final = (ErrorCode.NONE, ErrorCode.UNKNOWN_TOPIC_ID, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
 _MOST_RECORDS: Final = 12
 
 
-class FleetingTopic:
+class FleetingTopic(Workload):
     """One life after the other. Values are numbered over all of them."""
 
-    def __init__(self, runtime: SimulatedRuntime, names: list[str], pause: float, settings: Mapping[str, str]) -> None:
-        """`pause`: seconds between two records."""
-        self._runtime = runtime
-        self._links = ClientLinks(runtime, names)
-        self._wait = pause
-        self._settings = {"min.insync.replicas": "2", **settings}
+    name = "recreated"
+    share = 0.4
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._wait = stage.pace.records
+        self._settings = {"min.insync.replicas": str(stage.min_isr), **stage.settings_of(TOPIC)}
         self._next_value = 0
         self._id = UUID(int=0)
         self._past: set[UUID] = set()
@@ -61,7 +64,13 @@ class FleetingTopic:
         """The first value of the present life."""
         self._kept: dict[int, int] = {}
         """Offset to value of what was acknowledged in it."""
-        self.lives = 0
+        self._sent_to: dict[int, UUID] = {}
+        self._acknowledged: dict[int, tuple[int, float]] = {}
+        """Offset and time of each value, in all lives."""
+
+    @property
+    def acknowledged(self) -> int:
+        return len(self._acknowledged)
 
     async def run(self) -> None:
         while True:
@@ -69,14 +78,31 @@ class FleetingTopic:
             for _ in range(self._runtime.rng.randrange(_MOST_RECORDS)):
                 await self._write()
                 await asyncio.sleep(self._wait * self._runtime.rng.random())
-            await self.settle()
+            await self._read_present_life()
             self._first, self._kept = self._next_value, {}
             await self._delete()
-            self.lives += 1
+
+    async def check(self, losses: NamedLosses) -> None:
+        if not losses:
+            await self._read_present_life()
+        elif losses.has_topic(TOPIC):  # the repair may have brought back an earlier life
+            topic_id = await eventually(f"the id of {TOPIC}", self._present_id, lambda known: known.int)
+            stored = dict(await read_numbers(self._links, TOPIC))
+            if foreign := [value for value in stored.values() if self._sent_to[value] != topic_id]:
+                raise HistoryError(f"{TOPIC} has the records {foreign} of a namesake")
+            if topic_id == self._id:
+                for offset, value in self._kept.items():
+                    if stored.get(offset) != value and losses.keeps_record(TOPIC, 0, *self._acknowledged[value]):
+                        raise HistoryError(f"{TOPIC}: the record at offset {offset} is lost without a word")
+
+    async def _present_id(self) -> UUID:
+        request = MetadataRequest(topics=[MetadataRequestTopic(name=TOPIC)], allow_auto_topic_creation=False)
+        answer = await (await self._links.any()).request(request, version=12, expect=MetadataResponse)
+        return answer.topics[0].topic_id
 
     async def _make(self) -> None:
         configs = [CreatableTopicConfig(name=name, value=value) for name, value in self._settings.items()]
-        topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=3, configs=configs)
+        topic = CreatableTopic(name=TOPIC, num_partitions=1, replication_factor=self._stage.replicas, configs=configs)
         while True:
             try:
                 client = await self._links.any()
@@ -109,6 +135,7 @@ class FleetingTopic:
         """One record, tried until it is acknowledged; of a plain producer, so it may be there more than once."""
         value = self._next_value
         self._next_value += 1
+        self._sent_to[value] = self._id
         batch = build_batch([Record(0, self._runtime.clock.wall_ms(), None, b"%d" % value)])
         data = TopicProduceData(topic_id=self._id, partition_data=[PartitionProduceData(index=0, records=bytes(batch))])
         while True:
@@ -120,6 +147,7 @@ class FleetingTopic:
                     told = answer.responses[0].partition_responses[0]
                     if not told.error_code:
                         self._kept[told.base_offset] = value
+                        self._acknowledged[value] = told.base_offset, self._runtime.clock.monotonic()
                         return
             except (ClientError, OSError):
                 pass
@@ -129,7 +157,7 @@ class FleetingTopic:
         name = (await self._links.leaders(TOPIC)).get(0)
         return None if name is None else await self._links.to(name)
 
-    async def settle(self) -> None:
+    async def _read_present_life(self) -> None:
         """Read everything up to the last acknowledged record. Raises `HistoryError`."""
         first, kept = self._first, self._kept
         offset, until = 0, max(kept, default=-1) + 1

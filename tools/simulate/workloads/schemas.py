@@ -17,8 +17,9 @@ from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import PATIENCES_MS, PAUSE
-from tools.simulate.cluster import SimulatedCluster
-from tools.simulated_runtime import NodeDownError, SimulatedRuntime
+from tools.simulate.losses import NamedLosses
+from tools.simulate.workload import ClientStage, Workload
+from tools.simulated_runtime import NodeDownError
 
 _CLIENTS: Final = 3
 _SUBJECTS: Final = 4
@@ -32,12 +33,14 @@ class _SchemaClient:
     listener = "PLAINTEXT"
 
 
-class SchemaClients:
-    def __init__(self, runtime: SimulatedRuntime, cluster: SimulatedCluster, pause: float) -> None:
-        """`pause`: seconds between two requests of one client."""
-        self._runtime = runtime
-        self._cluster = cluster
-        self._wait = pause
+class SchemaClients(Workload):
+    name = "schemas"
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._cluster = stage.cluster
+        self._wait = stage.pace.records
+        self._registered_at: dict[int, float] = {}
         self._last = 0
         """The newest schema's number."""
         self._ids: dict[int, int] = {}
@@ -45,7 +48,7 @@ class SchemaClients:
         self._schemas: dict[int, int] = {}
 
     @property
-    def registered(self) -> int:
+    def acknowledged(self) -> int:
         return len(self._ids)
 
     async def run(self) -> None:
@@ -53,27 +56,31 @@ class SchemaClients:
             for _ in range(_CLIENTS):
                 group.create_task(self._register_many())
 
-    async def settle(self) -> None:
-        """Looks up every id that was given. Raises `HistoryError`."""
+    async def check(self, losses: NamedLosses) -> None:
         for number, given in self._ids.items():
             status, answer = await self._ask("GET", f"/schemas/ids/{given}")
+            if status == 404 and not losses.keeps_schema(self._registered_at[number]):
+                continue
             if status != 200 or json.loads(answer["schema"]) != _schema(number):
                 raise HistoryError(f"schema {number} got id {given}, which now is {answer}")
+        if losses:  # a new schema must not get the id of a lost one
+            await self._register(self._last + 1)
 
     async def _register_many(self) -> None:
         rng = self._runtime.rng
         while True:
             if not self._last or rng.random() > _REPEATED:
                 self._last += 1
-            number = self._last
-            subject = f"/subjects/s{rng.randrange(_SUBJECTS)}/versions"
-            status, answer = await self._ask("POST", subject, {"schema": json.dumps(_schema(number))})
-            if status != 200:
-                raise HistoryError(f"schema {number} was refused: {answer}")
-            self._note(number, answer["id"])
+            await self._register(self._last)
             await asyncio.sleep(self._wait * rng.random())
 
-    def _note(self, number: int, given: int) -> None:
+    async def _register(self, number: int) -> None:
+        subject = f"/subjects/s{self._runtime.rng.randrange(_SUBJECTS)}/versions"
+        status, answer = await self._ask("POST", subject, {"schema": json.dumps(_schema(number))})
+        if status != 200:
+            raise HistoryError(f"schema {number} was refused: {answer}")
+        given = answer["id"]
+        self._registered_at.setdefault(number, self._runtime.clock.monotonic())
         if self._ids.setdefault(number, given) != given:
             raise HistoryError(f"schema {number} got the ids {self._ids[number]} and {given}")
         if self._schemas.setdefault(given, number) != number:

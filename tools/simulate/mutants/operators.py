@@ -1,14 +1,15 @@
-"""Bugs of repairs, stops and growth. The ordinary worlds of the first 30 seeds must catch each."""
+"""Bugs of repairs, stops and growth."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from tools.simulate.planting import Mutant
 
 _LOGS: Final = "sprawl.server.recovery.logs:RecoveredLogs"
 _GUARD: Final = "sprawl.node.recovery_guard:RecoveryGuard"
-OPERATOR_MUTANTS: Final = (
+_OF_REPAIRS: Final = (
     Mutant("recovery-ignores-the-bucket", f"{_LOGS}.plan", "await self._repair_catalogs(self._bucket)", "pass"),
     Mutant(
         "recovery-ignores-newer-topics",
@@ -59,6 +60,8 @@ OPERATOR_MUTANTS: Final = (
         "return spans",
         "return {}",
     ),
+)
+_OF_MAINTENANCE: Final = (
     Mutant(
         "stops-need-no-grant",
         "sprawl.node.stops_feature:StopsFeature._with_grant",
@@ -80,4 +83,9 @@ OPERATOR_MUTANTS: Final = (
         "min(noted.copies, min_insync_replicas)",
         "min_insync_replicas",
     ),
+)
+MUTANTS: Final = tuple(
+    replace(mutant, story=story, world={"workloads": (), **mutant.world})
+    for story, mutants in (("repair", _OF_REPAIRS), ("maintenance", _OF_MAINTENANCE))
+    for mutant in mutants
 )

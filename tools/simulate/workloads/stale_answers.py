@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from sprawl.wire.client import ClientError, KafkaClient
@@ -25,45 +26,53 @@ from sprawl_protocol.messages import (
     ListOffsetsTopic,
 )
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import ClientLinks, Seen
-from tools.simulate.consumers import SimulatedCommitter
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.link_incidents import eventually
+from tools.simulate.losses import NamedLosses
+from tools.simulate.workload import RECORDS, ClientStage, Workload
+from tools.simulate.workloads.offsets import OffsetCommits
 
 _TRANSACTIONAL_ID: Final = "witness"
 _TRANSACTION: Final = 1
 _LATEST: Final = -1
 
 
-class StaleAnswers:
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        pause: float,
-        topic: str,
-        seen: Sequence[Seen],
-        committers: Sequence[SimulatedCommitter],
-    ) -> None:
-        """`seen` has the acknowledged records of each partition of `topic`."""
-        self._runtime = runtime
-        self._names = names
-        self._pause = pause
-        self._topic = topic
-        self._seen = seen
-        self._committers = committers
+class StaleAnswers(Workload):
+    name = "stale-answers"
+    share = 0.2
+    needs = ("records",)
+    is_steady = True
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._names = stage.names
+        self._offsets = OffsetCommits(stage, "questioned")
         self._producer = (-1, -1)
         """Id and epoch that a coordinator has acknowledged last."""
         self.answers = 0
 
+    @property
+    def acknowledged(self) -> int:
+        return self.answers
+
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
+            group.create_task(self._offsets.run())
             for name in self._names:
                 group.create_task(self._raise_epochs(name))
                 group.create_task(self._question(name))
 
+    async def check(self, losses: NamedLosses) -> None:
+        await self._offsets.check(losses)
+        ends = [max(losses.kept_offsets(RECORDS, seen.journal).values(), default=-1) + 1 for seen in self._stage.seen]
+        for name in self._names:
+            client = await eventually(f"a connection to {name}", partial(self._links.to, name))
+            await self._judge_ends(name, client, ends)
+            if not losses:  # a repair ends all producer ids of transactions
+                await self._judge_epoch(name, client)
+
     async def _raise_epochs(self, name: str) -> None:
         """Asks one node, so that a new coordinator writes at once, however long the former one takes to refuse."""
-        links = ClientLinks(self._runtime, self._names)
+        links = self._stage.links()
         find = FindCoordinatorRequest(key_type=_TRANSACTION, coordinator_keys=[_TRANSACTIONAL_ID])
         request = InitProducerIdRequest(transactional_id=_TRANSACTIONAL_ID, transaction_timeout_ms=60_000)
         while True:
@@ -77,25 +86,25 @@ class StaleAnswers:
             await self._rest()
 
     async def _question(self, name: str) -> None:
-        links = ClientLinks(self._runtime, self._names)
+        links = self._stage.links()
         while True:
             with suppress(ClientError):
                 client = await links.to(name)
-                for committer in self._committers:
+                for committer in self._offsets.committers:
                     self.answers += await committer.look(client)
-                await self._judge_ends(name, client)
+                ends = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._stage.seen]
+                await self._judge_ends(name, client, ends)
                 await self._judge_epoch(name, client)
             await self._rest()
 
-    async def _judge_ends(self, name: str, client: KafkaClient) -> None:
-        least = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._seen]
+    async def _judge_ends(self, name: str, client: KafkaClient, least: Sequence[int]) -> None:
         asked = [ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in range(len(least))]
-        request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=self._topic, partitions=asked)])
+        request = ListOffsetsRequest(replica_id=-1, topics=[ListOffsetsTopic(name=RECORDS, partitions=asked)])
         answer = await client.request(request, 7, expect=ListOffsetsResponse)
         for row in answer.topics[0].partitions:
             self.answers += not row.error_code
             if not row.error_code and row.offset < (acknowledged := least[row.partition_index]):
-                partition = f"{self._topic}-{row.partition_index}"
+                partition = f"{RECORDS}-{row.partition_index}"
                 raise HistoryError(f"{name}: {partition} ends at {row.offset}, but {acknowledged} was acknowledged")
 
     async def _judge_epoch(self, name: str, client: KafkaClient) -> None:
@@ -107,4 +116,4 @@ class StaleAnswers:
             raise HistoryError(f"{name}: a producer has epoch {state.producer_epoch}, but {epoch} was acknowledged")
 
     async def _rest(self) -> None:
-        await asyncio.sleep(self._pause * (0.5 + self._runtime.rng.random()))
+        await asyncio.sleep(self._stage.pace.commits * (0.5 + self._runtime.rng.random()))

@@ -9,7 +9,7 @@ At the end all threads must be at one epoch, and each task must have a thread.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from sprawl_protocol.errors import ErrorCode
@@ -27,18 +27,18 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.streams_groups import Subtopology, TaskIds, TopicInfo, Topology
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import TOPIC, ClientLinks
+from tools.simulate.clients import create
+from tools.simulate.commits import CommitJournal
 from tools.simulate.group_link import GroupLink, error_of
 from tools.simulate.group_times import GroupTimes
+from tools.simulate.losses import NamedLosses
+from tools.simulate.paces import ClientPace
 from tools.simulate.tasks import TaskHistory
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.workload import RECORDS, ClientStage, Workload
 
 GROUP: Final = "wordcount"
 _SUBTOPOLOGY: Final = "0"
-_CHANGELOG: Final = TopicInfo(name=f"{GROUP}-counts-changelog", replication_factor=3)
-_TOPOLOGY: Final = Topology(
-    subtopologies=[Subtopology(subtopology_id=_SUBTOPOLOGY, source_topics=[TOPIC], state_changelog_topics=[_CHANGELOG])]
-)
+_CHANGELOG: Final = f"{GROUP}-counts-changelog"
 _THREADS: Final = 3
 _PROCESSES: Final = 2
 _LEAVING: Final = -1
@@ -48,50 +48,54 @@ _FENCED: Final = (ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.FENCED_MEMBER_EPOCH)
 _AGAIN: Final = (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
 
-def streams_settings(times: GroupTimes) -> dict[str, str]:
+def streams_settings(pace: ClientPace) -> dict[str, str]:
     """Returns the settings of nodes on which such applications run."""
     return {
         "group.streams.min.session.timeout.ms": "1000",
-        "group.streams.session.timeout.ms": str(times.session_ms),
+        "group.streams.session.timeout.ms": str(GroupTimes(pace.beats).session_ms),
         "group.streams.initial.rebalance.delay.ms": "500",
         "group.streams.num.standby.replicas": "1",
     }
 
 
-class SimulatedStreams:
-    name: Final = GROUP
+class SimulatedStreams(Workload):
+    name = "streams"
+    share = 0.4
+    needs = ("records",)
+    is_steady = True
 
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        tasks: int,
-        times: GroupTimes,
-        agreed_epoch: Callable[[str], int | None],
-    ) -> None:
-        """`agreed_epoch` returns the leader epoch of a group's coordinator, or None unless all nodes know it."""
-        self._tasks = tasks
-        self._history = TaskHistory(GROUP, tasks)
+    def __init__(self, stage: ClientStage, group: str = GROUP) -> None:
+        super().__init__(stage)
+        self._group = group
+        self._tasks = stage.partitions
+        self._journals = [CommitJournal(group, RECORDS, task) for task in range(self._tasks)]
+        self._begin_history()
+
+    def _begin_history(self) -> None:
+        self._history = TaskHistory(self._group, self._tasks)
+        changelog = TopicInfo(name=_CHANGELOG, replication_factor=max(self._stage.replicas, 0))
+        counts = Subtopology(subtopology_id=_SUBTOPOLOGY, source_topics=[RECORDS], state_changelog_topics=[changelog])
+        topology = Topology(subtopologies=[counts])
         self._threads = [
-            _StreamThread(
-                runtime,
-                ClientLinks(runtime, names),
-                self._history,
-                times,
-                lambda: agreed_epoch(GROUP),
-                number,
-            )
+            _StreamThread(self._stage, self._group, topology, self._history, self._journals, number)
             for number in range(_THREADS)
         ]
 
     @property
-    def commits(self) -> int:
+    def acknowledged(self) -> int:
         return self._history.commits
 
-    def stay(self) -> None:
-        """Lets no thread go any more."""
+    async def check(self, losses: NamedLosses) -> None:
+        offsets = [await journal.check(self._links, losses) for journal in self._journals]
+        if losses:
+            await create(self._links, topic=_CHANGELOG, partitions=self._tasks, replicas=1, min_isr=1)  # if it is lost
+            self._begin_history()
+            for task, offset in enumerate(offsets):
+                self._history.inherit(task, offset)
         for thread in self._threads:
             thread.may_depart = False
+        commits = self.acknowledged
+        await self._run_until("each task runs, and commits", lambda: self.together and self.acknowledged > commits)
 
     @property
     def together(self) -> bool:
@@ -109,18 +113,21 @@ class SimulatedStreams:
 class _StreamThread:
     def __init__(
         self,
-        runtime: SimulatedRuntime,
-        links: ClientLinks,
+        stage: ClientStage,
+        group: str,
+        topology: Topology,
         history: TaskHistory,
-        times: GroupTimes,
-        agreed_epoch: Callable[[], int | None],
+        journals: list[CommitJournal],
         number: int,
     ) -> None:
-        self._runtime = runtime
-        self._coordinator = GroupLink(links, GROUP)
+        self._runtime = stage.runtime
+        self._group = group
+        self._topology = topology
+        self._coordinator = GroupLink(stage.links(), group)
         self._history = history
-        self._times = times
-        self._agreed_epoch = agreed_epoch
+        self._journals = journals
+        self._times = GroupTimes(stage.pace.beats)
+        self._agreed_epoch = partial(stage.invariants.agreed_epoch, group)
         self._number = number
         self._lives = 0
         self._id = ""
@@ -173,7 +180,7 @@ class _StreamThread:
             return
         if code is not ErrorCode.NONE:
             if not code.retriable:
-                raise HistoryError(f"{GROUP}: heartbeat refused: {code.name}: {answer.error_message}")
+                raise HistoryError(f"{self._group}: heartbeat refused: {code.name}: {answer.error_message}")
             return
         sure = agreed is not None and agreed == self._agreed_epoch()
         if sure:
@@ -192,7 +199,7 @@ class _StreamThread:
         active = TaskIds(subtopology_id=_SUBTOPOLOGY, partitions=list(self.positions))
         standby = [TaskIds(subtopology_id=each.subtopology_id, partitions=each.partitions) for each in self._standby]
         request = StreamsGroupHeartbeatRequest(
-            group_id=GROUP,
+            group_id=self._group,
             member_id=self._id,
             member_epoch=epoch,
             active_tasks=[active] if self.positions else [],
@@ -200,7 +207,7 @@ class _StreamThread:
             warmup_tasks=[],
         )
         if epoch == 0:
-            request.topology, request.rebalance_timeout_ms = _TOPOLOGY, self._times.rebalance_ms
+            request.topology, request.rebalance_timeout_ms = self._topology, self._times.rebalance_ms
             request.process_id = f"process-{self._number % _PROCESSES}"
         return request
 
@@ -212,8 +219,10 @@ class _StreamThread:
         if not new:
             return
         agreed = self._agreed_epoch()
-        topics = [OffsetFetchRequestTopics(name=TOPIC, partition_indexes=new)]
-        wanted = OffsetFetchRequestGroup(group_id=GROUP, member_id=self._id, member_epoch=self.epoch, topics=topics)
+        topics = [OffsetFetchRequestTopics(name=RECORDS, partition_indexes=new)]
+        wanted = OffsetFetchRequestGroup(
+            group_id=self._group, member_id=self._id, member_epoch=self.epoch, topics=topics
+        )
         answer = await self._coordinator.ask(OffsetFetchRequest(groups=[wanted]), OffsetFetchResponse, 9)
         if answer is None or self._is_refused(error_of(answer)) or agreed is None or agreed != self._agreed_epoch():
             return
@@ -230,27 +239,29 @@ class _StreamThread:
         self.positions.update(done)
         for task, offset in done.items():
             self._history.sends(self._id, task, offset)
+            self._journals[task].sent(offset)
         partitions = [
             OffsetCommitRequestPartition(partition_index=task, committed_offset=offset) for task, offset in done.items()
         ]
         request = OffsetCommitRequest(
-            group_id=GROUP,
+            group_id=self._group,
             generation_id_or_member_epoch=self.epoch,
             member_id=self._id,
-            topics=[OffsetCommitRequestTopic(name=TOPIC, partitions=partitions)],
+            topics=[OffsetCommitRequestTopic(name=RECORDS, partitions=partitions)],
         )
         answer = await self._coordinator.ask(request, OffsetCommitResponse, 9)
         if answer is None or self._is_refused(error_of(answer)):
             return
         for task, offset in done.items():
             self._history.committed(self._id, task, offset)
+            self._journals[task].acknowledged(offset, self._now())
 
     def _is_refused(self, code: ErrorCode) -> bool:
         """Gives up all tasks if the coordinator does not know the member. Raises `HistoryError`."""
         if code in _FENCED:
             self._give_up()
         elif code is not ErrorCode.NONE and code not in _AGAIN and not code.retriable:
-            raise HistoryError(f"{GROUP}: offsets refused: {code.name}")
+            raise HistoryError(f"{self._group}: offsets refused: {code.name}")
         return code is not ErrorCode.NONE
 
     def _now(self) -> float:

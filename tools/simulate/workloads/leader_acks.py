@@ -8,7 +8,6 @@ wakes up, and it does not know yet that it was replaced.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from typing import Final
 
 from sprawl.wire.client import ClientError
@@ -17,57 +16,43 @@ from sprawl_protocol.records import Record, build_batch
 from tools.history.entries import Entry
 from tools.history.judge import judge
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, ClientLinks, create, last_reading, read_whole
-from tools.simulate.invariants import Invariants
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.clients import PAUSE, last_reading
+from tools.simulate.losses import NamedLosses
+from tools.simulate.reading import read_numbers
+from tools.simulate.workload import ClientStage, Workload, run_all
 
 TOPIC: Final = "clicks"
 _PARTITIONS: Final = 2
 _UNDER_WAY: Final = 4
 _BY_THE_LEADER: Final = 1
 _BY_ALL: Final = -1
+_UNKNOWN_LEADER: Final = -2
+"""A node has passed the request on."""
 
 
-class LeaderAcks:
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        pause: float,
-        settings: Mapping[str, str],
-        invariants: Invariants,
-        grace: float,
-        *,
-        min_isr: int,
-    ) -> None:
-        """`pause`: seconds between two records. `grace`: how long after its term an answer of a leader may come."""
-        self._runtime = runtime
-        self._links = ClientLinks(runtime, names)
-        self._pause = pause
-        self._settings = settings
-        self._invariants = invariants
-        self._min_isr = min_isr
+class LeaderAcks(Workload):
+    name = "leader-acks"
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._pause = stage.pace.records
         self._leaders: dict[int, str] = {}
         self._next_value = 0
-        self._journal: list[Entry] = [["client", "acks=1", {"kind": "acks=1 producer", "grace": grace}]]
-        self.acknowledged = 0
+        self._journal: list[Entry] = [["client", "acks=1", {"kind": "acks=1 producer", "grace": stage.grace}]]
+        self._acknowledged = 0
+
+    @property
+    def acknowledged(self) -> int:
+        return self._acknowledged
+
+    async def begin(self) -> None:
+        """With Kafka's default of 1, a partition has no leader once the disk of its last in-sync replica is lost."""
+        stage = self._stage
+        min_isr = stage.min_isr if stage.loses_replicas else 1
+        await stage.create(TOPIC, _PARTITIONS, {**stage.settings_of(TOPIC), "min.insync.replicas": str(min_isr)})
 
     async def run(self) -> None:
-        await self._make()
-        async with asyncio.TaskGroup() as group:
-            for partition in range(_PARTITIONS):
-                for _ in range(_UNDER_WAY):
-                    group.create_task(self._write_on(partition))
-
-    async def _make(self) -> None:
-        await create(
-            self._links,
-            partitions=_PARTITIONS,
-            replicas=3,
-            min_isr=self._min_isr,
-            topic=TOPIC,
-            settings=self._settings,
-        )
+        await run_all(self._write_on(partition) for partition in range(_PARTITIONS) for _ in range(_UNDER_WAY))
 
     async def _write_on(self, partition: int) -> None:
         while True:
@@ -101,20 +86,35 @@ class LeaderAcks:
             await asyncio.sleep(PAUSE)
 
     def _note(self, partition: int, value: int, offset: int, leader: str, acks: int) -> None:
-        self.acknowledged += 1
+        self._acknowledged += 1
         entry: Entry = ["ack", self._runtime.clock.monotonic(), partition, value, offset]
-        self._journal.append([*entry, int(leader.removeprefix("n"))] if acks == _BY_THE_LEADER else entry)
+        if acks == _BY_THE_LEADER:
+            members = self._stage.cluster.members.values()
+            (member,) = (member for member in members if leader in (member.name, member.machine.address))
+            entry.append(_UNKNOWN_LEADER if member.config.get("sprawl.routing") == "any" else member.node_id)
+        self._journal.append(entry)
 
-    async def settle(self) -> None:
-        """Read everything, once all is well. Raises `HistoryError`."""
-        await self._make()  # if there was no time for it
+    async def check(self, losses: NamedLosses) -> None:
+        self._leaders.clear()
         found: dict[int, list[tuple[int, int]]] = {}
         for partition in range(_PARTITIONS):
-            last = await self._write(partition, _BY_ALL)
-            found[partition] = await read_whole(self._links, partition, last + 1, topic=TOPIC)
+            await self._write(partition, _BY_ALL)
+            found[partition] = await read_numbers(self._links, TOPIC, partition)
+        terms = self._stage.invariants.terms(TOPIC)
+        journal = [self._with_leader(entry, terms) for entry in losses.without_lost(TOPIC, self._journal)]
         observed: list[Entry] = [["client", "leaders", {"kind": "observer"}]]
-        observed += [["leader", since, partition, node] for since, partition, node in self._invariants.terms(TOPIC)]
+        observed += [["leader", since, partition, node] for since, partition, node in terms]
         reading = last_reading(self._runtime.clock.monotonic(), found)
-        problems = judge({"acks=1": self._journal, "leaders": observed, "reader": reading}).problems
+        problems = judge({"acks=1": journal, "leaders": observed, "reader": reading}).problems
         if problems:
             raise HistoryError(f"{TOPIC}: {'; '.join(problems)}")
+
+    def _with_leader(self, entry: Entry, terms: list[tuple[float, int, int]]) -> Entry:
+        """Names the leader of a record that was passed on. Without a later leader, nothing excuses its loss."""
+        if entry[-1] != _UNKNOWN_LEADER:
+            return entry
+        _, at, partition, *_ = entry
+        leaders = [(since, node) for since, index, node in terms if index == partition]
+        if leaders[-1][0] < at - self._stage.grace:
+            return entry[:-1]
+        return [*entry[:-1], [node for since, node in leaders if since <= at][-1]]

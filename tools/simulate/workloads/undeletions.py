@@ -8,7 +8,7 @@ late request may delete or undelete it at any time.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -48,10 +48,12 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, ClientLinks, create
-from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.undone_transactions import UndoneTransactions
-from tools.simulated_runtime import NodeDownError, SimulatedRuntime
+from tools.simulate.clients import PAUSE, create
+from tools.simulate.losses import NamedLosses
+from tools.simulate.reading import read_log
+from tools.simulate.workload import ClientStage, Workload
+from tools.simulate.workloads.undone_transactions import UndoneTransactions
+from tools.simulated_runtime import NodeDownError
 
 T = TypeVar("T")
 
@@ -72,24 +74,17 @@ class _RecordsMissingError(Exception):
     """The cluster has refused the undeletion for good, and has named the partition."""
 
 
-class UndoneTopic:
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        cluster: SimulatedCluster,
-        names: list[str],
-        pause: float,
-        settings: Mapping[str, str],
-        *,
-        may_lose: bool,
-    ) -> None:
-        """`pause`: seconds between two records. `may_lose`: the world has faults that take the logs of a node."""
-        self._runtime = runtime
-        self._cluster = cluster
-        self._links = ClientLinks(runtime, names)
-        self._pause = pause
-        self._settings = settings
-        self._may_lose = may_lose
+class UndoneTopic(Workload):
+    name = "undeleted"
+    share = 0.25
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._cluster = stage.cluster
+        self._pause = stage.pace.records
+        self._settings = stage.settings_of(_GROUP)
+        self._create = partial(create, self._links, partitions=1, replicas=stage.replicas, min_isr=stage.min_isr)
+        self._written_at: dict[bytes, float] = {}
         self._number = 0
         """Makes names, values and offsets unique."""
         self._id: UUID | None = None
@@ -98,9 +93,11 @@ class UndoneTopic:
         self._group_offset = -1
         self._unanswered: set[int] = set()
         """Commits that may take effect at any time."""
-        self._transactions = UndoneTransactions(runtime, names, lambda: self._name)
-        self.undeleted = 0
-        self.refused = 0
+        self._transactions = UndoneTransactions(stage.runtime, stage.names, lambda: self._name)
+
+    @property
+    def acknowledged(self) -> int:
+        return len(self._written_at)
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -115,10 +112,11 @@ class UndoneTopic:
                     await self._write_and_commit()
                     await self._delete_for_a_while()
                     await self._check()
-                    self.undeleted += 1
 
-    async def settle(self) -> None:
-        """Raises `HistoryError`."""
+    async def check(self, losses: NamedLosses) -> None:
+        if losses:
+            await self._check_repaired(losses)
+            return
         with suppress(_RecordsMissingError):
             if self._id is not None:
                 await self._check()
@@ -131,6 +129,21 @@ class UndoneTopic:
                 except TimeoutError:
                     raise HistoryError(f"{self._name}: a transaction hangs, though all is well") from None
 
+    async def _check_repaired(self, losses: NamedLosses) -> None:
+        """Plans promise nothing about a topic that was deleted at the time."""
+        if self._id is None:
+            return
+        (topic,) = (
+            await self._retry(partial(self._metadata, MetadataRequestTopic(name=None, topic_id=self._id)))
+        ).topics
+        if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID:
+            return
+        await self._transactions.abort_open()
+        stored = await read_log(self._links, topic.name)
+        for offset, value in self._acknowledged.items():
+            if stored.get(offset) != value and losses.keeps_record(topic.name, 0, offset, self._written_at[value]):
+                raise HistoryError(f"{topic.name}: the record at offset {offset} is lost without a word")
+
     def _next(self) -> int:
         self._number += 1
         return self._number
@@ -142,7 +155,7 @@ class UndoneTopic:
         self._group_offset = -1
         compacted = self._runtime.rng.random() < 0.5 and "diskless.enable" not in self._settings
         settings = {**self._settings, **(_COMPACTED if compacted else {})}
-        await create(self._links, partitions=1, replicas=3, min_isr=2, topic=self._name, settings=settings)
+        await self._create(topic=self._name, settings=settings)
         self._id = await self._retry(self._id_of_name)
 
     async def _write_and_commit(self) -> None:
@@ -155,7 +168,7 @@ class UndoneTopic:
         rng = self._runtime.rng
         await self._retry(lambda: self._delete(self._id))
         if rng.random() < 0.5:
-            await create(self._links, partitions=1, replicas=3, min_isr=2, topic=self._name)
+            await self._create(topic=self._name)
             with suppress(ClientError, OSError):
                 namesake = await self._id_of_name()
                 if namesake not in (None, self._id):
@@ -229,10 +242,9 @@ class UndoneTopic:
             return
         except ApiError as refusal:
             if refusal.code is ErrorCode.REPLICA_NOT_AVAILABLE and "does not answer" not in refusal.message:
-                if not self._may_lose:
+                if not self._stage.loses_kept_logs:
                     raise HistoryError(f"no fault takes logs, but: {refusal.message}") from None
                 self._id = None
-                self.refused += 1
                 raise _RecordsMissingError from None
 
     async def _order(self, **fields: Any) -> None:
@@ -264,6 +276,7 @@ class UndoneTopic:
             return None
         if self._acknowledged.setdefault(result.base_offset + 1, value) != value:
             raise HistoryError(f"{self._name}: offset {result.base_offset + 1} was given out twice")
+        self._written_at[value] = self._runtime.clock.monotonic()
         return True
 
     async def _fetch(self, offset: int, isolation_level: int) -> PartitionData | None:

@@ -42,7 +42,10 @@ from sprawl_protocol.records import headers, records_of
 from tools.history.ledger import HistoryError
 from tools.sharing.judge import Outcome, Place, ShareJudge
 from tools.simulate.clients import TOPIC, ClientLinks
+from tools.simulate.losses import NamedLosses
+from tools.simulate.reading import read_log, write_one
 from tools.simulate.transactions import TransactionError, ask_coordinator
+from tools.simulate.workload import RECORDS, ClientStage, Workload
 from tools.simulated_runtime import SimulatedRuntime
 
 GROUP: Final = "sharers"
@@ -166,28 +169,41 @@ class Deliveries:
             self.finished.update(places)
 
 
-class SimulatedShareGroup:
+class SimulatedShareGroup(Workload):
     """Members of one share group that read while nodes fail."""
 
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        pause: float = 0.0,
-        settings: Mapping[str, str] | None = None,
-    ) -> None:
-        """`pause`: seconds between two polls of a member, `_PAUSE` at least. `settings`: those of the group."""
-        self._seen = seen = Deliveries((settings or {}).get("share.key.order.mode"))
-        self._members = [Sharer(runtime, names, GROUP, number, seen, pause) for number in range(_MEMBERS)]
-        self._seen = seen
-        self._links = ClientLinks(runtime, names)
-        self._settings = settings or {}
+    name = "share-group"
+    needs = ("records",)
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        settings = {}
+        if stage.choices.chance("keyed", 0.5):
+            settings["share.key.order.mode"] = stage.choices.rng("order of keys").choice(["strict", "batch"])
+        if stage.choices.chance("backoff", 0.5):
+            settings |= {"share.release.backoff.mode": "exponential", "share.release.backoff.ms": "500"}
+        self._settings = stage.choices.option("queue", settings)
+        self._begin_history()
+
+    def _begin_history(self) -> None:
+        stage = self._stage
+        self._seen = Deliveries(self._settings.get("share.key.order.mode"))
+        self._members = [
+            Sharer(stage.runtime, stage.names, GROUP, number, self._seen, stage.pace.polls, RECORDS)
+            for number in range(_MEMBERS)
+        ]
+
+    @property
+    def acknowledged(self) -> int:
+        return len(self._seen.finished)
 
     async def begin(self) -> None:
-        """Sets the group's settings. Call it before the first fault, so that all leaders know them."""
+        await self._configure(self._settings)
+
+    async def _configure(self, settings: Mapping[str, str]) -> None:
         configs = [
             IncrementalAlterConfigsRequestAlterableConfig(name=name, value=value, config_operation=0)
-            for name, value in self._settings.items()
+            for name, value in settings.items()
         ]
         resource = IncrementalAlterConfigsRequestAlterConfigsResource(
             resource_type=_GROUP_RESOURCE, resource_name=GROUP, configs=configs
@@ -206,7 +222,25 @@ class SimulatedShareGroup:
             for member in self._members:
                 group.create_task(member.run())
 
-    async def settle(self) -> None:
+    async def check(self, losses: NamedLosses) -> None:
+        await (self._check_repaired() if losses else self._finish())
+
+    async def _check_repaired(self) -> None:
+        """The group may have lost its progress. It skips no record that it never had, and no new one."""
+        await self._configure({**self._settings, "share.auto.offset.reset": "earliest"})
+        earlier = set(self._seen.judge.deliveries)
+        owed: set[Place] = set()
+        for index in range(self._stage.partitions):
+            new = await write_one(self._stage, RECORDS, index)
+            first = min((place.offset for place in earlier if place.partition == index), default=new)
+            stored = {Place(index, offset) for offset in await read_log(self._links, RECORDS, index) if offset >= first}
+            owed |= (stored - earlier) | {Place(index, new)}
+        self._begin_history()
+        for member in self._members:
+            member.hurries = True
+        await self._run_until(f"{GROUP} gets {sorted(owed)}", lambda: owed <= self._seen.finished)
+
+    async def _finish(self) -> None:
         """Finishes all records, while no others are written. Raises `HistoryError` if one is stuck."""
         for member in self._members:
             member.hurries = True
@@ -256,7 +290,9 @@ class Sharer:
         number: int,
         seen: Deliveries,
         pause: float = 0.0,
+        topic: str = TOPIC,
     ) -> None:
+        self._topic = topic
         self._runtime = runtime
         self._pause = max(pause, _PAUSE)
         self._links = ClientLinks(runtime, names)
@@ -279,14 +315,14 @@ class Sharer:
                 self._epoch = 0
             except (ClientError, OSError):
                 self._sessions.clear()
-            await asyncio.sleep(0.02 if self.hurries else self._pause)
+            await asyncio.sleep(_PAUSE if self.hurries else self._pause)
 
     async def _beat(self) -> None:
         request = ShareGroupHeartbeatRequest(
             group_id=self._group,
             member_id=self._id,
             member_epoch=self._epoch,
-            subscribed_topic_names=None if self._epoch else [TOPIC],
+            subscribed_topic_names=None if self._epoch else [self._topic],
         )
         error_of: Callable[[Any], int] = lambda answer: answer.error_code  # noqa: E731 - typed for `ask_coordinator`
         answer = await ask_coordinator(
@@ -299,7 +335,7 @@ class Sharer:
     async def _read(self) -> None:
         """Raises `ClientError`."""
         led: defaultdict[str, list[int]] = defaultdict(list)
-        for index, (name, _) in (await self._links.leadership(TOPIC)).items():
+        for index, (name, _) in (await self._links.leadership(self._topic)).items():
             if any(index in indexes for indexes in self._assigned.values()):
                 led[name].append(index)
         for name, indexes in led.items():

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from dataclasses import replace
 from typing import Final
 
 from tools.simulate.pairs import scenes
-from tools.simulate.pairs.judge import difference
-from tools.simulate.planting import Mutant, planted
+from tools.simulate.planting import Mutant
 
 _RELAY: Final = "sprawl.any_node.relay:_Relay"
 _PRODUCE: Final = "sprawl.any_node.produce:AnyNodeProduce"
@@ -65,14 +64,8 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
         Mutant("java-sees-one-broker", "sprawl.routing.endpoints:Endpoints.routes", "shown | reachable", "shown"),
     ],
 }
-RELAY_MUTANTS: Final = [(scene, mutant) for scene, mutants in _BY_SCENE.items() for mutant in mutants]
-
-
-def first_catch(scene: scenes.Scene, mutant: Mutant, seeds: Iterable[int]) -> str:
-    """Returns the difference in the first pair that agrees only without the bug; empty if there is none."""
-    for seed in seeds:
-        with planted(mutant):
-            problem = difference(seed, [scene])
-        if problem and not difference(seed, [scene]):
-            return problem
-    return ""
+MUTANTS: Final = tuple(
+    replace(mutant, story="routing", world={"workloads": (), "scenes": [scene.__name__]})
+    for scene, mutants in _BY_SCENE.items()
+    for mutant in mutants
+)

@@ -11,7 +11,6 @@ sequences again, as librdkafka does.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
 from contextlib import suppress
 from random import Random
 from typing import Any, Final
@@ -21,19 +20,18 @@ from sprawl.wire.dispatch import Handler, Hangup, RequestContext
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.message import Request
 from sprawl_protocol.messages import WriteTxnMarkersRequest
-from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
-from tools.simulate.clients import ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.losses import Booking, NamedLosses, ValuePlace, WrittenValue
+from tools.simulate.reading import read_numbers
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed, stable_offset
-from tools.simulated_runtime import SimulatedRuntime
+from tools.simulate.workload import ClientStage, Workload
 
 TOPIC: Final = "transfers"
 _PARTITIONS: Final = range(2)
 _VERSIONS: Final = {f"transfers-v{version}-{number}": version for version in (1, 2) for number in range(2)}
 """Transactional id to version of the transaction protocol. Transactions of several producers are open at a time."""
 _TIMEOUTS_MS: Final = (2_000, 10_000)
-_SETTLING: Final = 120.0
 _PATIENCE_MS: Final = 300_000
 """Timeout of the last transactions, which nothing may abort."""
 _ABORTED: Final = 0.3
@@ -96,33 +94,28 @@ class LateMarkers:
             await handler(context, request)
 
 
-class Transfers:
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        pause: float,
-        settings: Mapping[str, str],
-        late_markers: LateMarkers | None = None,
-    ) -> None:
-        """`pause`: seconds between two transactions of one producer."""
-        self._late_markers = late_markers
-        self._runtime = runtime
-        self._names = names
-        self._links = ClientLinks(runtime, names)
-        self._pause = pause
-        self._settings = settings
+class Transfers(Workload):
+    name = "transactions"
+    share = 0.4
+
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self._late_markers = None
+        if stage.choices.chance("late_markers", 0.5):
+            self._late_markers = LateMarkers(stage.cluster, stage.choices.rng("markers"))
+        self._names = stage.names
+        self._pause = stage.pace.records
+        self._bookings: dict[int, Booking] = {}
         self._history = TransactionHistory()
         self._offsets = dict.fromkeys(_VERSIONS, -1)
         """Newest transaction of each producer that committed its number as the offset of a group."""
 
     @property
-    def commits(self) -> int:
+    def acknowledged(self) -> int:
         return self._history.commits
 
     async def run(self) -> None:
         """Raises `HistoryError`, or `TransactionError` for a refusal that no fault explains."""
-        await self._make()
         async with asyncio.TaskGroup() as group:
             for transactional_id in _VERSIONS:
                 group.create_task(self._write_on(transactional_id))
@@ -130,28 +123,27 @@ class Transfers:
             if self._late_markers is not None:
                 group.create_task(self._late_markers.run())
 
-    async def settle(self) -> None:
-        """Ends open transactions, and reads everything once all is well. Raises `HistoryError`."""
-        try:
-            async with asyncio.timeout(_SETTLING):
-                await self._settle()
-        except TimeoutError:
-            raise HistoryError(f"transactions or their readers hang for {_SETTLING:g} s, though all is well") from None
+    async def begin(self) -> None:
+        await self._stage.create(TOPIC, len(_PARTITIONS))
 
-    async def _settle(self) -> None:
-        await self._make()  # if there was no time for it
+    async def check(self, losses: NamedLosses) -> None:
         producers = [self._producer(transactional_id, _PATIENCE_MS) for transactional_id in _VERSIONS]
         for transactional_id, producer in zip(_VERSIONS, producers, strict=True):
             await producer.start()
-            await self._check_offset(transactional_id)
+            if not losses:
+                await self._check_offset(transactional_id)
         last = await self._transfer(next(iter(_VERSIONS)), producers[0], commit=True, silence=0.0)
-        read = {partition: await self._read(partition, until=last) for partition in _PARTITIONS}
+        read = {
+            partition: [number for _, number in await read_numbers(self._links, TOPIC, partition)]
+            for partition in _PARTITIONS
+        }
+        for number, booking in self._bookings.items() if losses else ():
+            is_gone = not any(number in numbers for numbers in read.values())
+            if number != last and (
+                losses.may_split(booking) or (is_gone and not any(map(losses.keeps, booking.parts)))
+            ):
+                self._history.excuse(number)
         self._history.judge(read)
-
-    async def _make(self) -> None:
-        await create(
-            self._links, partitions=len(_PARTITIONS), replicas=3, min_isr=2, topic=TOPIC, settings=self._settings
-        )
 
     def _producer(self, transactional_id: str, timeout_ms: int) -> TransactionWriter:
         return TransactionWriter(
@@ -187,8 +179,12 @@ class Transfers:
     ) -> int:
         """Is silent for so many seconds before the end. Returns the transaction's number. Raises `TransactionError`."""
         number = self._history.begin(_PARTITIONS)
+        world, value = self._stage.cluster.world, b"%d" % number
+        booking = self._bookings[number] = Booking(producer.producer_id)
         for partition in _PARTITIONS:
-            await producer.write(partition, b"%d" % number)
+            sent_at = world.now
+            offset = await producer.write(partition, value)
+            booking.parts.append(WrittenValue(value, ValuePlace(TOPIC, partition), offset, sent_at, world.now))
         with_offset = self._runtime.rng.random() < _WITH_OFFSET
         if with_offset:
             await producer.commit_offset(transactional_id, number)
@@ -198,6 +194,7 @@ class Transfers:
         await producer.end(commit=commit)
         if commit:
             self._history.acknowledge_commit(number)
+            booking.committed_at = world.now
             if with_offset:
                 self._offsets[transactional_id] = number
         elif self._late_markers and _VERSIONS[transactional_id] == 1 and self._runtime.rng.random() < _UNANSWERED:
@@ -218,7 +215,8 @@ class Transfers:
     async def _check_offset(self, transactional_id: str) -> None:
         """Asks for the group's offset when no transaction can change it. Raises `HistoryError`."""
         number = await stable_offset(self._links, transactional_id, TOPIC)
-        self._history.check_offset(number, self._offsets[transactional_id])
+        if number >= 0 or not self._stage.offsets_expire:
+            self._history.check_offset(number, self._offsets[transactional_id])
         self._offsets[transactional_id] = number
 
     async def _read_on(self) -> None:
@@ -227,11 +225,9 @@ class Transfers:
                 self._history.check(partition, await self._read(partition))
             await asyncio.sleep(_READ_EVERY)
 
-    async def _read(self, partition: int, *, until: int | None = None) -> list[int]:
-        """Reads from the start, up to the transaction `until`, or as many records as are known to be committed."""
-        count = self._history.committed_in(partition) if until is None else 0
-        last = None if until is None else b"%d" % until
-        values = await read_committed(self._links, partition, count=count, until=last, topic=TOPIC)
+    async def _read(self, partition: int) -> list[int]:
+        """Reads as many records as are known to be committed."""
+        values = await read_committed(self._links, partition, count=self._history.committed_in(partition), topic=TOPIC)
         return [int(value) for value in values]
 
 

@@ -36,9 +36,12 @@ from sprawl_protocol.messages import (
     SyncGroupResponse,
 )
 from tools.history.ledger import HistoryError
-from tools.simulate.clients import PAUSE, TOPIC, ClientLinks
+from tools.simulate.clients import PAUSE, ClientLinks
+from tools.simulate.commits import CommitJournal
 from tools.simulate.group_link import GroupLink, error_of
 from tools.simulate.group_times import GroupTimes
+from tools.simulate.losses import NamedLosses
+from tools.simulate.workload import RECORDS, ClientStage, Workload, run_all
 from tools.simulated_runtime import SimulatedRuntime
 
 GROUP: Final = "workers"
@@ -56,34 +59,48 @@ class CommitProgress:
     """Offsets that may be committed at any time, with the generation in which they were sent."""
 
 
-class SimulatedGroup:
+class SimulatedGroup(Workload):
     """Common observations of a group's members."""
 
-    name: Final = GROUP
+    name = "group"
+    share = 0.5
+    needs = ("records",)
+    is_steady = True
 
-    def __init__(
-        self,
-        runtime: SimulatedRuntime,
-        names: list[str],
-        partitions: int,
-        times: GroupTimes,
-    ) -> None:
-        self.partitions = partitions
-        self.progress = [CommitProgress() for _ in range(partitions)]
+    def __init__(self, stage: ClientStage) -> None:
+        super().__init__(stage)
+        self.partitions = stage.partitions
+        self.journals = [CommitJournal(GROUP, RECORDS, index) for index in range(stage.partitions)]
+        self.commits = 0
+        self.may_depart = True
+        self._begin_history()
+
+    def _begin_history(self) -> None:
+        self.progress = [CommitProgress() for _ in range(self.partitions)]
         self.newest = -1
         """Generation that a member was given its share in."""
         self.owners: dict[tuple[int, int], str] = {}
         """Owners by generation and partition."""
-        self.commits = 0
-        self.may_depart = True
+        times = GroupTimes(self._stage.pace.beats)
         self.members = [
-            _Member(self, runtime, ClientLinks(runtime, names), times, static) for static in (None, None, "last")
+            _Member(self, self._runtime, self._stage.links(), times, static) for static in (None, None, "last")
         ]
 
+    @property
+    def acknowledged(self) -> int:
+        return self.commits
+
     async def run(self) -> None:
-        async with asyncio.TaskGroup() as tasks:
-            for member in self.members:
-                tasks.create_task(member.run())
+        await run_all(member.run() for member in self.members)
+
+    async def check(self, losses: NamedLosses) -> None:
+        for journal in self.journals:
+            await journal.check(self._links, losses)
+        if losses:
+            self._begin_history()
+        self.may_depart = False
+        commits = self.commits
+        await self._run_until(f"{GROUP} is one group, and commits", lambda: self.together and self.commits > commits)
 
     def given(self, generation: int, member: str, partitions: list[int]) -> None:
         self.newest = max(self.newest, generation)
@@ -91,10 +108,6 @@ class SimulatedGroup:
             owner = self.owners.setdefault((generation, partition), member)
             if owner != member:
                 raise HistoryError(f"{GROUP}: {owner} and {member} own partition {partition} in {generation}")
-
-    def stay(self) -> None:
-        """Lets no member go any more."""
-        self.may_depart = False
 
     @property
     def together(self) -> bool:
@@ -231,13 +244,14 @@ class _Member:
             return
         wanted, fenced = found + 1, self.generation < self._group.newest
         progress.unknown[wanted] = self.generation
+        self._group.journals[partition].sent(wanted)
         at = OffsetCommitRequestPartition(partition_index=partition, committed_offset=wanted)
         request = OffsetCommitRequest(
             group_id=GROUP,
             generation_id_or_member_epoch=self.generation,
             member_id=self.member_id,
             group_instance_id=self._instance,
-            topics=[OffsetCommitRequestTopic(name=TOPIC, partitions=[at])],
+            topics=[OffsetCommitRequestTopic(name=RECORDS, partitions=[at])],
         )
         answer = await self._ask(request, OffsetCommitResponse, 8)
         if answer is None:
@@ -248,6 +262,7 @@ class _Member:
                     f"{GROUP}: {self.member_id} may commit in generation {self.generation}, after {self._group.newest}"
                 )
             self._group.commits += 1
+            self._group.journals[partition].acknowledged(wanted, self._runtime.clock.monotonic())
             progress.acknowledged = max(progress.acknowledged, wanted)
             progress.unknown.pop(wanted, None)
         self._obey(answer)
@@ -255,7 +270,7 @@ class _Member:
     async def _committed(self, partition: int, progress: CommitProgress) -> int | None:
         """None if this member is not the one to go on from there."""
         before, generation = progress.acknowledged, self.generation
-        asked = OffsetFetchRequestTopics(name=TOPIC, partition_indexes=[partition])
+        asked = OffsetFetchRequestTopics(name=RECORDS, partition_indexes=[partition])
         request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=GROUP, topics=[asked])])
         answer = await self._ask(request, OffsetFetchResponse, 8)
         if answer is None or error_of(answer) is not ErrorCode.NONE or generation < self._group.newest:

@@ -1,0 +1,36 @@
+"""Bugs as people make them, in one module for each subject. A bug that no world catches is a hole in the simulation.
+
+A mutant names the words of the program that it changes. Write it anew when these change.
+"""
+
+from typing import Final
+
+from tools.simulate.mutants import (
+    delays,
+    diskless,
+    groups,
+    links,
+    machines,
+    operators,
+    quorum,
+    replication,
+    routing,
+    schemas,
+    storage,
+    transactions,
+)
+
+MUTANTS: Final = (
+    *delays.MUTANTS,
+    *diskless.MUTANTS,
+    *groups.MUTANTS,
+    *links.MUTANTS,
+    *machines.MUTANTS,
+    *operators.MUTANTS,
+    *quorum.MUTANTS,
+    *replication.MUTANTS,
+    *routing.MUTANTS,
+    *schemas.MUTANTS,
+    *storage.MUTANTS,
+    *transactions.MUTANTS,
+)

@@ -1,0 +1,54 @@
+"""Bugs of delay topics."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import OF_COORDINATORS, SMALL
+from tools.simulate.planting import Mutant
+
+_DELAYS: Final = {**SMALL, "workloads": ("records", "delays")}
+_COPIER: Final = "sprawl.delays.copy_producer:CopyProducer"
+_SLOW_COPIER: Final = Mutant(
+    "",
+    f"{_COPIER}.commit",
+    "await self._retrying(self._end)",
+    "from asyncio import shield\n"
+    "    async def late(): await sleep(3); await self._retrying(self._end)\n"
+    "    await shield(late())",
+)
+"""A copier's commit is long on its way, so that it often arrives after a new leader has begun."""
+
+MUTANTS: Final = (
+    Mutant(
+        "delayed-record-skipped-because-it-is-overdue",
+        "sprawl.delays.copy_plan:CopyPlan.learn",
+        "elif record.offset >= progress.read:",
+        "elif record.offset < 0:",
+        world=_DELAYS,
+    ),
+    Mutant(
+        "progress-of-delays-outside-of-the-transaction",
+        f"{_COPIER}.commit",
+        "await self._retrying(self._end)",
+        "await self._retrying(self._end); await self._commit_progress(self.stored); await self._end()",
+        kinds=OF_COORDINATORS,
+        world=_DELAYS,
+        also=Mutant(
+            "",
+            f"{_COPIER}.store",
+            "await self._retrying(partial(self._commit_progress, progress))",
+            "self.stored = progress",
+        ),
+    ),
+    Mutant(
+        "copier-of-delays-not-fenced",
+        f"{_COPIER}.__init__",
+        "{source.id}-{partition}",
+        "{source.id}-{partition}-{dependencies.quorum.node_id}",
+        kinds=(FaultKind.PAUSE,),
+        world=_DELAYS,
+        also=Mutant("", f"{_COPIER}._progress", "require_stable=True", "require_stable=False", also=_SLOW_COPIER),
+    ),
+)

@@ -1,0 +1,199 @@
+"""Bugs of diskless topics."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.planting import Mutant
+
+_DISKLESS: Final = {**SMALL, "partitions": 3, "diskless": True}
+_OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
+_SHORT_JOURNALS: Final = Mutant("", "sprawl.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
+"""A node deletes its objects in small groups, and so more often."""
+_SLOW_SEALERS: Final = Mutant(
+    "",
+    "sprawl.diskless.tails:seal",
+    "number = await _probable_end(",
+    "await asyncio.sleep(6); number = await _probable_end(",
+    also=Mutant(
+        "",
+        "sprawl.diskless.partitions:DisklessPartitions._will_leave",
+        "return owner is not None and",
+        "return False and",
+        also=Mutant(
+            "",
+            "sprawl.diskless.partitions:DisklessPartitions._leave",
+            "until = await writer.settled()",
+            "return; until = 0",
+            also=_SHORT_JOURNALS,
+        ),
+    ),
+)
+"""New leaders seal the journals of nodes that are alive, and take long for it. This is no bug."""
+_OFTEN_SWEPT: Final = Mutant(
+    "",
+    "sprawl.diskless.partitions:DisklessPartitions.sweep",
+    "await sleep(self._sweep_seconds)",
+    "await asyncio.sleep(1)",
+    also=Mutant(
+        "", "sprawl.diskless.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
+    ),
+)
+_OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKind.STORE_BAD, FaultKind.ISOLATION)
+
+MUTANTS: Final = (
+    Mutant(
+        "answer-before-the-object-is-stored",
+        "sprawl.diskless.writer:JournalWriter._acknowledge",
+        "if not await asyncio.shield(putting):",
+        "if False:",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "takeover-without-a-seal",
+        "sprawl.diskless.partitions:DisklessPartitions._sealed",
+        "seal(self._store, journal)",
+        "__import__('sprawl.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "seal-in-the-own-journal",
+        "sprawl.diskless.partitions:DisklessPartitions._sealed",
+        "seal(self._store, journal)",
+        "seal(self._store, self.writer.journal)",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "records-taken-before-the-tail-is-stored",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "await self._replica.until_durable()\n    if",
+        "pass\n    if",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "journal-object-deleted-before-its-segment-is-finished",
+        "sprawl.tiers.journal_catalog:JournalCatalog.needs",
+        "return tail.section == section and",
+        "return False and",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "producers-of-the-tail-forgotten",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "log = self._replica.log",
+        "log = self._replica.log; log.producers.clear()",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "tail-not-copied",
+        "sprawl.diskless.partitions:DisklessPartitions._lead",
+        "if standing.section:",
+        "if False:",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "answers-before-those-of-earlier-objects",
+        "sprawl.diskless.writer:JournalWriter._store_object",
+        "self.latency = clock.monotonic() - began",
+        "[each.log.flusher.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "object-put-again-under-the-next-number",
+        "sprawl.diskless.writer:JournalWriter._put_soon",
+        "self._store.put(key,",
+        "self._store.put(key_of(self.journal, wanted.header.number + len(puts)),",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "any-object-taken-for-the-own",
+        "sprawl.diskless.writer:JournalWriter._store_object",
+        "own = await self._is_own(key, wanted)",
+        "own = True",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "own-object-taken-for-a-seal",
+        "sprawl.diskless.writer:JournalWriter._store_object",
+        "own = await self._is_own(key, wanted)",
+        "own = False",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "takeover-by-an-outdated-catalog",
+        "sprawl.tiers.journal_catalog:JournalCatalog.claim",
+        "await self._write(key, leader_epoch, RecordKind.CLAIM)",
+        "pass",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+        also=Mutant(
+            "", "sprawl.tiers.catalog:Catalog._journal", "if record.replaces != self.tail.section:", "if False:"
+        ),
+    ),
+    Mutant(
+        "clients-served-before-the-section-is-named",
+        "sprawl.diskless.partitions:DisklessPartitions._lead",
+        "await self._catalog.name_section(key, epoch, section.name, standing.section)",
+        "asyncio.get_running_loop().call_later(3, self._background.run, "
+        "self._catalog.name_section(key, epoch, section.name, standing.section), 'name')",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+    ),
+    Mutant(
+        "start-not-read-after-a-seal",
+        "sprawl.diskless.tails:seal",
+        "if await first_number(store, journal) <= number:",
+        "if True:",
+        kinds=(FaultKind.MOVES,),
+        world=_DISKLESS,
+        also=_SLOW_SEALERS,
+    ),
+    Mutant(
+        "journal-objects-deleted-before-start-is-raised",
+        "sprawl.diskless.writer:JournalWriter.trim",
+        "await raise_start(self._store, self.journal, gone[-1].end)",
+        "pass",
+        kinds=_OF_JOURNALS,
+        world=_DISKLESS,
+        also=_SHORT_JOURNALS,
+    ),
+    Mutant(
+        "seal-deleted-with-its-journal",
+        "sprawl.diskless.tails:_sweep_journal",
+        "rest = [key for key in rest if key != key_of(journal, end)]",
+        "pass",
+        kinds=(FaultKind.PAUSE,),
+        world=_DISKLESS,
+        also=_OFTEN_SWEPT,
+    ),
+    Mutant(
+        "deleted-records-come-back",
+        "sprawl.diskless.tail_copy:TailCopy.finish",
+        "if self._standing.log_start > log.log_start_offset:",
+        "if False:",
+        kinds=_OF_MOVES,
+        world={**_DISKLESS, "workloads": ("records", "trimmed")},
+    ),
+    Mutant(
+        "restore-without-segments-that-are-newer-than-the-backup",
+        "sprawl.tiers.restorable:read_restorable",
+        "find_later_segments(store, backup, segments)",
+        "find_later_segments(store, backup, {})",
+        kinds=(FaultKind.KILL, FaultKind.ELECT),
+        story="restore",
+        world=_DISKLESS,
+    ),
+)

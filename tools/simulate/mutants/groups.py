@@ -1,0 +1,58 @@
+"""Bugs of consumer, streams and share groups."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind, SimulatedFault
+from tools.simulate.mutants.worlds import OF_COORDINATORS, REPLICA, SMALL
+from tools.simulate.planting import Mutant
+
+_PROOF: Final = "sprawl.partitions.leader_proof:LeaderProof"
+_TASKS: Final = {**SMALL, "workloads": ("records", "streams"), "partitions": 4}
+_SHARES: Final = {**SMALL, "workloads": ("records", "share-group"), "partitions": 2}
+_LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
+"""Lasts until a new leader has overtaken the former one, which clients still reach."""
+
+MUTANTS: Final = (
+    Mutant(
+        "offset-commit-before-replication",
+        "sprawl.coordinators.journal:CoordinatorJournal._write_next",
+        "await append.commit.wait()",
+        "pass",
+        also=Mutant(
+            "", "sprawl.coordinators.journal:CoordinatorJournal._append_at_once", "if commit.settled and", "if True or"
+        ),
+    ),
+    Mutant(
+        "offsets-read-before-they-are-all-known",
+        "sprawl.internal_topics.keyed_log:KeyedLog.established",
+        "await source.until_established()",
+        "pass",
+    ),
+    Mutant(
+        "task-given-before-it-is-given-up",
+        "sprawl.groups.streams.state:StreamsGroupState.may_run",
+        "return not running and self.may_copy(task, member_id)",
+        "return True",
+        kinds=OF_COORDINATORS,
+        world=_TASKS,
+    ),
+    Mutant(
+        "share-state-not-stored",
+        "sprawl.share.led_share_partition:LedSharePartition._write",
+        "await self._states.write(self.key, self._state_epoch, update)",
+        "pass",
+        kinds=OF_COORDINATORS,
+        world=_SHARES,
+    ),
+    Mutant(
+        "records-shared-by-a-leader-with-a-successor",
+        f"{_PROOF}.holds",
+        "replica.has_led_until(self._arrived)",
+        "True",
+        kinds=(FaultKind.SPLIT,),
+        world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
+        also=Mutant("", f"{REPLICA}.is_deserted", "self.insync is not None and", "False and"),
+    ),
+)

@@ -1,0 +1,86 @@
+"""Bugs of the spread over machines, and of the handling of slow disks."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.limping import Limp, LimpKind
+from tools.simulate.machines import MachineLayout
+from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.planting import Mutant
+
+_COMPARISON: Final = "sprawl.gossip.sync_times:DiskComparison"
+_ONLY_LIMPS: Final = {
+    **SMALL,
+    "pause": 0.5,
+    "seconds": 30.0,
+    "faults": (),
+    "layout": None,
+    "tiered": False,
+    "diskless": False,
+}
+_SLOW_CONTROLLER: Final = {**_ONLY_LIMPS, "limps": (Limp(3.0, 24.0, LimpKind.SLOW, 0.2, True, 1),)}
+_SHARED_SLOWNESS: Final = {**_ONLY_LIMPS, "limps": (Limp(3.0, 24.0, LimpKind.SHARED, 0.2, False, 1),)}
+_LATE_MACHINES: Final = {**SMALL, "layout": MachineLayout((3, 1, 1), late=True)}
+
+MUTANTS: Final = (
+    Mutant(
+        "voters-stay-on-the-first-machine",
+        "sprawl.controller.voter_changes:next_voters",
+        "coming = choice.better_than(movable)",
+        "pass",
+        kinds=(FaultKind.RESET,),
+        world=_LATE_MACHINES,
+    ),
+    Mutant(
+        "crowded-replicas-stay",
+        "sprawl.healing.healing:Healing._crowded",
+        "if homes == self._spread_over:",
+        "if True:",
+        kinds=(FaultKind.MOVE,),
+        world={**_LATE_MACHINES, "nodes": 6, "layout": MachineLayout((2, 2, 2))},
+    ),
+    Mutant(
+        "disk-is-slow-without-a-comparison",
+        f"{_COMPARISON}._is_far_slower",
+        "return 2 * faster_machines > len(nodes)",
+        "return True",
+        world=_SHARED_SLOWNESS,
+    ),
+    Mutant(
+        "slow-node-returns-without-probation",
+        f"{_COMPARISON}.compare",
+        "since + self._probation(node)",
+        "since",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-node-never-returns",
+        f"{_COMPARISON}.compare",
+        "(self._aside - recovered)",
+        "self._aside",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-node-leaves-below-min-isr",
+        "sprawl.controller.slow_disks:without_slow",
+        "(*well, *needed)",
+        "tuple(well)",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-follower-joins-at-once",
+        "sprawl.partitions.isr_keeper:IsrKeeper._eligible",
+        "broker in self._slow and",
+        "False and",
+        world=_SLOW_CONTROLLER,
+    ),
+    Mutant(
+        "slow-controller-stays",
+        "sprawl.node.disks_feature:DisksFeature._watch",
+        "await self._resign_as_controller()",
+        "pass",
+        world=_SLOW_CONTROLLER,
+    ),
+)

@@ -1,0 +1,57 @@
+"""Bugs of the metadata quorum."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.planting import Mutant
+
+_RAFT: Final = "sprawl.raft.raft:Raft"
+_MANY_PROPOSALS: Final = {**SMALL, "workloads": ("records", "recreated")}
+"""Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
+
+MUTANTS: Final = (
+    Mutant("vote-not-kept", "sprawl.raft.replica:QuorumReplica._keep", "keep(self._state, state)", "pass"),
+    Mutant(
+        "two-votes-in-an-epoch",
+        f"{_RAFT}.vote_requested",
+        "voted = self.state.voted_id != NOBODY",
+        "self.state = QuorumState(self.state.epoch, begun=self.state.begun); voted = False",
+    ),
+    Mutant(
+        "vote-for-a-shorter-log",
+        f"{_RAFT}.vote_requested",
+        "up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)",
+        "up_to_date = True",
+    ),
+    Mutant(
+        "committed-by-a-minority",
+        "sprawl.raft.raft:QuorumFetching.held_by_majority",
+        "held[voters.majority - 1]",
+        "held[0]",
+        kinds=(FaultKind.ISOLATION, FaultKind.SPLIT),
+        world=_MANY_PROPOSALS,
+    ),
+    Mutant(
+        "a-removed-voter-does-not-stand",
+        f"{_RAFT}.tick",
+        "case _ if not (self.is_voter or self._needed):",
+        "case _ if not self.is_voter:",
+    ),
+    Mutant("elected-by-a-minority", f"{_RAFT}._count", "if granted >= voters.majority:", "if granted:"),
+    Mutant(
+        "metadata-fetched-before-it-is-durable",
+        "sprawl.raft.following:Follower._append",
+        "await self._while_mending(self._sync())",
+        "pass",
+        also=Mutant("", "sprawl.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"),
+    ),
+    Mutant(
+        "a-single-voter-will-do",
+        "sprawl.controller.voter_changes:next_voters",
+        "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
+        "size = here",
+    ),
+)

@@ -1,0 +1,90 @@
+"""Bugs of logs and their disks."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import FAR_REPLICAS, OF_LEADERS, RECORDS, REPLICA, SMALL
+from tools.simulate.planting import Mutant
+
+MUTANTS: Final = (
+    Mutant(
+        "records-expire-by-a-wrong-clock",
+        "sprawl.runtime.clock:Clock.expiry_ms",
+        "return 0 if self.in_doubt else self.wall_ms()",
+        "return self.wall_ms()",
+        kinds=(FaultKind.CLOCK,),
+    ),
+    Mutant(
+        "dedup-lost-at-leader-change",
+        f"{REPLICA}.lead",
+        "self.epoch_start = self.log.log_end_offset",
+        "self.epoch_start = self.log.log_end_offset; self.log.producers.clear()",
+        kinds=(FaultKind.KILL,),
+        world={**FAR_REPLICAS, "pause": 0.01, "partitions": 4, "seconds": 10.0},
+    ),
+    Mutant(
+        "no-dedup",
+        "sprawl.storage.producers:ProducerStates.check",
+        "if known is None:",
+        "if True:",
+    ),
+    Mutant(
+        "no-sync",
+        "sprawl.storage.syncing:LogSync._go_on",
+        "active.file.sync()",
+        "asyncio.sleep(0)",
+        kinds=(FaultKind.BLACKOUT,),
+        world=RECORDS,
+        also=Mutant("", "sprawl.storage.syncing:LogSync._sync_all", "await active.file.sync()", "pass"),
+    ),
+    Mutant(
+        "durable-before-the-sync",
+        "sprawl.storage.flusher:LogFlusher._settle",
+        "self._direct_offset = self._tail.written_offset",
+        "log.mark_durable(log.written_offset); log.events.advanced()",
+        kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
+        world=RECORDS,
+    ),
+    Mutant(
+        "failed-sync-believed",
+        "sprawl.storage.syncing:LogSync._synced",
+        "work.exception()) is not None:",
+        "work.exception()) is not None and not isinstance(error, OSError):",
+        kinds=(FaultKind.FAILING_SYNC,),
+        world=FAR_REPLICAS,
+    ),
+    Mutant(
+        "failed-sync-not-written-again",
+        "sprawl.storage.recovery:_Recovery._make_stable",
+        "await segment.file.rewrite(begin)",
+        "pass",
+        kinds=(FaultKind.BLACKOUT, FaultKind.FAILING_SYNC),
+        world=RECORDS,
+    ),
+    Mutant(
+        "epochs-that-wrote-nothing-stay",
+        "sprawl.storage.epochs:LeaderEpochs.assign",
+        "while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:",
+        "while False:",
+        kinds=(FaultKind.SUCCESSION,),
+        world=FAR_REPLICAS,
+    ),
+    Mutant(
+        "what-was-cut-stays-in-memory",
+        "sprawl.storage.log:Log.end_at",
+        "self.tail.truncate(offset)",
+        "pass",
+        kinds=OF_LEADERS,
+        world=RECORDS,
+    ),
+    Mutant(
+        "undeleted-replica-begins-empty",
+        "sprawl.storage.manager:LogManager.open",
+        "if partition in self._kept.get(topic_id, ()):",
+        "if False:",
+        kinds=(FaultKind.KILL,),
+        world={**SMALL, "workloads": ("records", "undeleted"), "diskless": False},
+    ),
+)

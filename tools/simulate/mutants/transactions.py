@@ -1,0 +1,163 @@
+"""Bugs of transactions."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.low_limits import LowLimits
+from tools.simulate.mutants.worlds import OF_COORDINATORS, SMALL
+from tools.simulate.planting import Mutant
+
+_TRANSACTIONS: Final = {**SMALL, "workloads": ("records", "transactions"), "late_markers": False}
+_SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
+"""A decided transaction needs longer for its markers, so that faults strike it before its end."""
+_OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
+_LATE_VERIFICATION: Final = Mutant(
+    "",
+    "sprawl.partitions.transaction_verification:TransactionGuard._ask",
+    "return refused",
+    "await asyncio.sleep(0.2); return refused",
+)
+"""A busy leader, which handles the coordinator's answers late. This is no bug, but markers overtake answers then."""
+
+MUTANTS: Final = (
+    Mutant(
+        "late-marker-ends-a-later-transaction",
+        "sprawl.transactions.markers:MarkerFence.check",
+        "if 0 <= sender_epoch <",
+        "if 0 > sender_epoch >",
+        kinds=(FaultKind.CLOCK,),
+        world={**_TRANSACTIONS, "late_markers": True},
+    ),
+    Mutant(
+        "sequence-of-an-aborted-batch-is-a-duplicate",
+        "sprawl.storage.producer_state:Producer.sent_before_abort",
+        "return any(",
+        "return False and any(",
+        kinds=(FaultKind.CLOCK,),
+        world={**_TRANSACTIONS, "late_markers": True},
+    ),
+    Mutant(
+        "stable-offset-is-inclusive",
+        "sprawl.storage.log:Log.last_stable_offset",
+        "return max(unstable, self.log_start_offset)",
+        "return max(unstable, self.log_start_offset) + 1",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "stable-offset-before-the-marker-is-replicated",
+        "sprawl.storage.transactions:UnstableTransactions._find_first",
+        "if self._ended and (",
+        "if False and (",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "aborted-transactions-of-the-disk-for-records-of-the-tier",
+        "sprawl.partitions.unified_log:UnifiedLog.read",
+        "if read.size or read.next_offset == offset:",
+        "if read.size or read.next_offset == offset:\n            self._add_aborted(read, offset)",
+        kinds=OF_COORDINATORS,
+        world={**_TRANSACTIONS, "tiered": True},
+    ),
+    Mutant(
+        "repeated-marker-refused",
+        "sprawl.storage.producers:ProducerStates.check_marker",
+        "stale = known.transaction_start >= 0 and producer_epoch != _LARGEST_EPOCH",
+        "stale = True",
+        kinds=(FaultKind.RESET,),
+        world=_SLOW_MARKERS,
+        also=Mutant("", "sprawl.transactions.markers:needs_no_marker", "in _ENDED", "is ErrorCode.NONE"),
+    ),
+    Mutant(
+        "commit-after-a-timeout-refused-as-a-repetition",
+        "sprawl.transactions.state_machine:_check_repeated",
+        "if commit:",
+        "if False:",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "commit-after-a-timeout-acknowledged",
+        "sprawl.transactions.state_machine:_check_repeated",
+        "if current.status is _COMPLETED[commit]:",
+        "if True:",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "old-producer-id-after-its-last-epoch",
+        "sprawl.transactions.shard:TransactionShard.end_transaction",
+        "return metadata.next_identity",
+        "return metadata.identity",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "stale-verification-accepted",
+        "sprawl.partitions.transaction_verification:Verifications.ended",
+        "del self._by_producer[producer_id]",
+        "pass",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+        also=_LATE_VERIFICATION,
+    ),
+    Mutant(
+        "repeated-batch-blocks-its-transaction",
+        "sprawl.partitions.transaction_verification:Verifications.check",
+        "if known:",
+        "if False:",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "transactions-not-verified",
+        "sprawl.partitions.transaction_verification:TransactionGuard.admit",
+        "verification.verified = code is ErrorCode.NONE",
+        "verification.verified = True",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "offsets-of-open-transactions-trimmed",
+        "sprawl.coordinators.journal:CoordinatorJournal._begin_snapshot",
+        "min(open_since, self._log.end_offset(self.partition))",
+        "self._log.end_offset(self.partition)",
+        kinds=OF_COORDINATORS,
+        world=_OFTEN_COMPACTED,
+    ),
+    Mutant(
+        "offset-stays-pending-after-its-marker",
+        "sprawl.groups.offsets:TransactionalOffsets.end",
+        "if not producers:",
+        "if False:",
+        kinds=OF_COORDINATORS,
+        world=_TRANSACTIONS,
+    ),
+    Mutant(
+        "decided-transaction-forgotten-with-its-coordinator",
+        "sprawl.transactions.shard:TransactionShard.loaded",
+        "self._follow_up(transactional_id, self._machines[transactional_id].metadata)",
+        "pass",
+        kinds=OF_COORDINATORS,
+        world=_SLOW_MARKERS,
+    ),
+    Mutant(
+        "deleted-topic-loses-its-markers",
+        "sprawl.transactions.markers:MarkerSender._route",
+        "kept.append(partition)",
+        "deleted.append(partition)",
+        kinds=(FaultKind.KILL,),
+        world={**SMALL, "workloads": ("records", "undeleted")},
+    ),
+    Mutant(
+        "next-coordinator-forgets-owed-markers",
+        "sprawl.transactions.owed_markers:OwedMarkers.replay",
+        "if decision is None:",
+        "if True:",
+        kinds=(FaultKind.KILL,),
+        world={**SMALL, "workloads": ("records", "undeleted")},
+    ),
+)

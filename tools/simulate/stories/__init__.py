@@ -1,0 +1,1 @@
+"""The stories. `tools/simulate/run.py` lists them."""

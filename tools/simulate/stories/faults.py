@@ -1,0 +1,366 @@
+"""Stories of random faults. Safety is checked all the time. After the last fault, the cluster must become whole.
+
+With the option `only`, just the faults of these numbers strike, and all else stays the same. Shrinking needs that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Final
+
+from sprawl.config.cluster import ReplicaSelector
+from sprawl.runtime.own_past import AGREEMENT_MS
+from sprawl.runtime.tasks import cancel_all
+from tools.simulate.clients import (
+    CLIENT_TIMEOUT,
+)
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.faults import (
+    LOSES_RECORDS,
+    OF_DISKLESS_TOPICS,
+    OF_FIREWALLS,
+    OF_MACHINES,
+    FaultKind,
+    Nemesis,
+    SimulatedFault,
+    schedule,
+)
+from tools.simulate.limping import LEAST_SECONDS, RETURN_SECONDS, Limp, LimpingDisks, draw_limps
+from tools.simulate.links import names_of
+from tools.simulate.losses import CLOCKS_DIFFER_MS
+from tools.simulate.low_limits import LowLimits
+from tools.simulate.machines import MachineLayout, until_spread
+from tools.simulate.node_timeouts import NodeTimeouts
+from tools.simulate.paces import PACES, ClientPace, WorldPace, draw
+from tools.simulate.storage import WorldStorage
+from tools.simulate.story import Story
+from tools.simulate.tier import DISKLESS_TOPIC_SETTINGS, TOPIC_SETTINGS, SimulatedTier
+from tools.simulate.workload import SETTLING, ClientStage, RunningWorkloads
+from tools.simulate.workloads.streams_group import streams_settings
+
+log = logging.getLogger(__name__)
+
+_RESTART_AFTER: Final = 1.0
+"""Seconds until a node that stopped by itself is started again, as by a service manager."""
+_QUIET_KINDS: Final = 0.35
+_LATENCIES: Final = (0.0003, 0.0003, 0.003, 0.03)
+"""Racks, cities, continents."""
+_TIERED: Final = 0.3
+_DISKLESS: Final = 0.3
+_MACHINES: Final = 0.1
+_FIREWALLS: Final = 0.2
+_LIMPING: Final = 0.15
+_ONLY_LIMPS: Final = 0.3
+"""Share of the worlds of the story `limping` without other faults."""
+_JITTERS: Final = (0.5, 0.5, 0.5, 5.0)
+_OF_DISKLESS: Final = 4
+"""Faults of diskless topics in a world, on average."""
+_OF_MACHINES: Final = 4
+"""Faults of machines in a world, on average."""
+_OF_FIREWALLS: Final = 4
+"""Faults of firewalls in a world, on average."""
+_STORE_AWAY: Final = 600.0
+_WITHOUT_STORE: Final = 3
+"""One of so many patient worlds has no store for ten minutes."""
+_MOST_JITTER: Final = 0.015
+"""Seconds. With more, heartbeats come too late in a cluster without faults."""
+_LAST_EPOCHS: Final = (5, 20, 32_766)
+_SNAPSHOT_BYTES: Final = (2_000, 20_000, 16_777_216)
+_CLEAR_CUT: Final = frozenset(
+    {
+        FaultKind.KILL,
+        FaultKind.CRASH,
+        FaultKind.BLACKOUT,
+        FaultKind.DOMINO,
+        FaultKind.PAUSE,
+        FaultKind.STALL,
+        FaultKind.CLOCK,
+    }
+)
+"""Faults after which a leader's successor is never known to others before the leader could know it itself."""
+_TAKES_KEPT_LOGS: Final = LOSES_RECORDS | {
+    FaultKind.FULL_DISK,
+    FaultKind.FAILING_SYNC,
+    FaultKind.FAILING_READ,
+    FaultKind.FAILING_APPEND,
+}
+"""Faults after which a node may lack the logs of a deleted topic."""
+_TRANSIT: Final = 0.3
+_REST: Final = 2.0
+"""Seconds between checks of the invariants when there was no fault for some time."""
+
+
+@dataclass(frozen=True, slots=True)
+class FaultsPlan:
+    """Each field is also an option."""
+
+    seconds: float
+    """Seconds with faults."""
+    nodes: int
+    partitions: int
+    latency: float
+    """Seconds from one machine to another."""
+    tempo: WorldPace
+    pause: float
+    """Seconds between two records of one producer."""
+    settings: dict[str, str]
+    faults: tuple[SimulatedFault, ...]
+    tiered: bool
+    """True if the records go to a cloud tier."""
+    diskless: bool
+    """True if the records are in the object store alone."""
+    jitter: float
+    """Average of the random part of the latency, in seconds. With much of it, connections overtake each other."""
+    limits: LowLimits
+    timeouts: NodeTimeouts
+    storage: WorldStorage
+    layout: MachineLayout | None
+    """None if each node has a machine of its own, and the racks go by turns."""
+    limps: tuple[Limp, ...] = ()
+
+    @property
+    def grace(self) -> float:
+        """Returns the time for which a replaced leader may still answer, because a response was under way, or
+        because it stepped down in order and did not know its successor."""
+        kinds = {fault.kind for fault in self.faults}
+        if kinds <= _CLEAR_CUT:
+            return _TRANSIT
+        return _TRANSIT + max(CLIENT_TIMEOUT, 2 * int(self.settings["broker.heartbeat.interval.ms"]) / 1000)
+
+
+def _draw_plan(
+    seed: int, seconds: float, pace: str | None, kinds: Collection[FaultKind] | None, story: str
+) -> FaultsPlan:
+    """`seconds`: on average over many seeds, or of this one if it has a `pace`. `kinds`: None for any fault."""
+    diskless, machines, limping, firewalls = (
+        story == name for name in ("diskless", "machines", "limping", "firewalls")
+    )
+    rng = random.Random(f"plan {seed}")
+    drawn = draw(rng)
+    if pace is None:
+        seconds *= drawn.stretch
+    else:
+        drawn = PACES[pace]
+    away = diskless and drawn.patient and seed % _WITHOUT_STORE == 0
+    if away:
+        seconds = max(seconds, 1.2 * _STORE_AWAY)
+    if limping:
+        seconds = max(seconds, LEAST_SECONDS)
+    nodes = rng.choice(drawn.nodes)
+    settings = {
+        "replica.lag.time.max.ms": str(rng.choice([500, 1000, 3000, 10_000])),
+        "sprawl.quorum.voter.grace.ms": str(rng.choice([2000, 10_000, 60_000])),
+        "metadata.log.max.record.bytes.between.snapshots": str(rng.choice([4_000, 40_000, 20_971_520])),
+        "log.roll.ms": str(rng.choice([1_000, 10_000, 604_800_000])),
+        "sprawl.routing": rng.choice(["direct", "direct", "any"]),
+        "log.retention.check.interval.ms": "5000",
+        "log.cleaner.backoff.ms": "1000",
+        "log.message.timestamp.after.max.ms": str(10**12),  # clocks jump far
+        "min.insync.replicas": "2",  # with 1, the loss of a single disk may be the loss of what was acknowledged
+        "replica.selector.class": rng.choice([ReplicaSelector.LEADER.value, ReplicaSelector.RACK_AWARE.value]),
+    } | drawn.settings(rng)
+    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | OF_FIREWALLS)
+    allowed = list(general) if kinds is None else sorted(kinds, key=lambda kind: kind.value)
+    chosen = [kind for kind in allowed if rng.random() > _QUIET_KINDS] or allowed
+    faults = schedule(rng, seconds, chosen, rng.choice(drawn.faults), drawn.longest)
+    own = random.Random(f"diskless {seed}")
+    diskless = own.random() < _DISKLESS or diskless
+    if diskless and kinds is None:
+        faults += schedule(own, seconds, OF_DISKLESS_TOPICS, seconds / _OF_DISKLESS, drawn.longest)
+    if away:
+        at = own.random() * (seconds - _STORE_AWAY)
+        faults.append(SimulatedFault(at, at + 10, FaultKind.STORE_BAD, own.getrandbits(32)))
+        faults.append(SimulatedFault(at, _STORE_AWAY, FaultKind.STORE_GONE, own.getrandbits(32)))
+    places = random.Random(f"places {seed}")
+    layout = MachineLayout.drawn(places) if (places.random() < _MACHINES and kinds is None) or machines else None
+    if layout is not None:
+        nodes = layout.founders
+        settings["sprawl.weight.ramp.step.ms"] = str(places.choice([1000, 60_000]))
+        if kinds is None:
+            faults += schedule(places, seconds, OF_MACHINES, seconds / _OF_MACHINES, drawn.longest)
+    walls = random.Random(f"firewalls {seed}")
+    if (walls.random() < _FIREWALLS or firewalls) and kinds is None:
+        faults += schedule(walls, seconds, OF_FIREWALLS, seconds / _OF_FIREWALLS, drawn.longest)
+    storage = WorldStorage()
+    if kinds is None:
+        storage = WorldStorage.drawn(random.Random(f"storage {seed}"), always_syncs=diskless)
+        faults = [fault for fault in faults if fault.kind not in storage.broken_by]
+    lame = random.Random(f"limping {seed}")
+    has_limps = (lame.random() < _LIMPING and pace is None and kinds is None) or limping
+    if lame.random() < _ONLY_LIMPS and limping:
+        faults = []
+    partitions, latency = rng.randint(1, 4), rng.choice(_LATENCIES)
+    records = rng.choice(drawn.records)
+    return FaultsPlan(
+        seconds=seconds,
+        nodes=nodes,
+        partitions=partitions,
+        latency=latency,
+        tempo=drawn,
+        pause=records,
+        settings=settings,
+        faults=tuple(faults),
+        tiered=rng.random() < _TIERED or story == "restore",
+        diskless=diskless,
+        jitter=min(_MOST_JITTER, latency * rng.choice(_JITTERS)),
+        limits=LowLimits(rng.choice(_LAST_EPOCHS), rng.choice(_SNAPSHOT_BYTES)),
+        timeouts=drawn.timeouts(rng),
+        storage=storage,
+        layout=layout,
+        limps=draw_limps(lame, seconds) if has_limps else (),
+    )
+
+
+class FaultsStory(Story):
+    name = "faults"
+
+    def build(self) -> ClientStage:
+        choices = self.choices
+        kinds = choices.option("kinds", None)
+        kinds = None if kinds is None else set(map(FaultKind, kinds))
+        drawn = _draw_plan(choices.plan.seed, choices.plan.seconds, choices.option("pace", None), kinds, self.name)
+        plan = self.plan = choices.with_options(drawn)
+        self.faults = [plan.faults[number] for number in choices.option("only", range(len(plan.faults)))]
+        log.info("%s", plan)
+        self.limit_seconds += plan.seconds + RETURN_SECONDS
+        self.simulation.links.default.latency = plan.latency
+        self.simulation.links.default.jitter = plan.jitter
+        stage = self._build_stage(plan)
+        cluster = self._cluster = stage.cluster
+        invariants = self._invariants = stage.invariants
+        self._nemesis = Nemesis(
+            self.simulation,
+            cluster,
+            lambda: not invariants.ailing(),
+            invariants.leaders,
+            invariants.replicas,
+            self.done,
+        )
+        self._limping = LimpingDisks(cluster, invariants, plan.limps, has_other_faults=bool(self.faults))
+        return stage
+
+    def _build_stage(self, plan: FaultsPlan) -> ClientStage:
+        def settings_of(node_id: int) -> dict[str, str]:
+            place = {} if plan.layout is None else plan.layout.settings_of(node_id)
+            return self.choices.start_settings(node_id) | place
+
+        pace = ClientPace(
+            records=plan.pause, polls=plan.tempo.polls, commits=plan.tempo.commits, beats=plan.tempo.beats
+        )
+        cluster = SimulatedCluster(
+            self.simulation,
+            plan.nodes,
+            plan.settings | streams_settings(pace),
+            racks=plan.layout is None,
+            settings_of=settings_of,
+            tier=SimulatedTier() if plan.tiered or plan.diskless else None,
+        )
+        on_disks = plan.storage.topic_settings | (TOPIC_SETTINGS if plan.tiered else {})
+        kinds = {fault.kind for fault in plan.faults}
+        return ClientStage(
+            cluster,
+            names_of(cluster),
+            pace,
+            self.choices,
+            settings_of=lambda _: DISKLESS_TOPIC_SETTINGS if plan.diskless else on_disks,
+            partitions=plan.partitions,
+            wrong_ms=CLOCKS_DIFFER_MS + AGREEMENT_MS * (FaultKind.CLOCK in kinds),
+            grace=plan.grace,
+            loses_replicas=bool(kinds & LOSES_RECORDS),
+            loses_kept_logs=bool(kinds & _TAKES_KEPT_LOGS),
+        )
+
+    def workloads(self, drawn: Collection[str]) -> Collection[str]:
+        has_firewalls = any(fault.kind in OF_FIREWALLS for fault in self.plan.faults)
+        return [*drawn, "stale-answers"] if has_firewalls else drawn
+
+    @contextmanager
+    def patched(self) -> Iterator[None]:
+        with self.plan.limits.applied(), self.plan.timeouts.applied():
+            yield
+
+    async def begin(self) -> None:
+        self._cluster.start()
+        self._watching = [self.spawn(self._watch()), self.spawn(self._keep_running())]
+        await self._limping.begin(self.stage.links())
+        await self._until_whole("at the start")
+
+    async def play(self, workloads: RunningWorkloads) -> None:
+        await self._disturb()
+        await workloads.calm_down()
+        self._nemesis.heal()
+        await self._until_well()
+
+    async def finish(self) -> None:
+        await cancel_all(self._watching)
+        self.done["compared batch"] += await self._invariants.compare(self._nemesis.damaged)
+
+    async def _disturb(self) -> None:
+        if self.plan.layout is not None:
+            self.plan.layout.start_the_rest(self._cluster)
+        striking = [self.spawn(self._nemesis.run(self.faults)), self.spawn(self._limping.run())]
+        await asyncio.sleep(self.plan.seconds)
+        await cancel_all(striking)
+        self.done["step aside"] += self._limping.steps_aside
+
+    async def _watch(self) -> None:
+        while True:
+            self._invariants.look()
+            self._limping.look()
+            await asyncio.sleep(self.plan.tempo.looks if self._nemesis.lately() else _REST)
+
+    async def _keep_running(self) -> None:
+        while True:
+            await asyncio.sleep(_RESTART_AFTER)
+            self._nemesis.attend()
+            for member in self._cluster.members.values():
+                if member.life is not None and member.life.done() and not member.held:
+                    member.life.result()
+                    member.restart()
+
+    async def _until_whole(self, when: str) -> None:
+        reason = ""
+        try:
+            async with asyncio.timeout(SETTLING):
+                while reason := self._invariants.ailing():
+                    await asyncio.sleep(0.25)
+        except TimeoutError:
+            endings = {member.name: member.endings[-1] for member in self._cluster.members.values() if member.endings}
+            raise AssertionError(f"not well {SETTLING:g} s {when}: {reason}; {endings or ''}") from None
+
+    async def _until_well(self) -> None:
+        await self._limping.until_returned()
+        await self._until_whole("after the last fault")
+        if self.plan.layout is not None:
+            if any(fault.kind in (FaultKind.MOVE, FaultKind.MOVES) for fault in self.plan.faults):
+                self._cluster.members[1].restart()  # an operator's placement stays until a node returns
+            await until_spread(self._cluster, self._invariants)
+
+
+class DisklessStory(FaultsStory):
+    """Topics are diskless. In some quiet worlds, the store is away for ten minutes."""
+
+    name = "diskless"
+
+
+class MachinesStory(FaultsStory):
+    """Nodes share machines or racks, and fail together."""
+
+    name = "machines"
+
+
+class LimpingStory(FaultsStory):
+    """Disks limp or hang for long."""
+
+    name = "limping"
+
+
+class FirewallsStory(FaultsStory):
+    """Nodes refuse or lose each other's packets, and coordinators move."""
+
+    name = "firewalls"

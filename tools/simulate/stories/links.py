@@ -1,0 +1,288 @@
+"""Worlds with two clusters, of which one follows the other: faults strike both, then both logs must be equal.
+
+All replicas of both clusters are compared batch by batch, so that a follower with other records than its leader is
+found too. The workloads run at the source, and the copy must get the committed records of their topics.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager, nullcontext, suppress
+from functools import partial
+from itertools import product
+from typing import Final
+
+from sprawl.wire.client import ClientError
+from tools.simulate.clients import TOPIC, ClientLinks, create
+from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.faults import FaultKind, Nemesis, schedule
+from tools.simulate.link_incidents import LinkIncidents, eventually
+from tools.simulate.links import (
+    EpochReader,
+    LinkedGroups,
+    StoredBatch,
+    clients_of,
+    delete_records,
+    following_cluster,
+    log_bounds,
+    names_of,
+    replica_batches,
+    replicas_of,
+    send,
+    set_distance,
+    start_of,
+)
+from tools.simulate.moving import CONSUMERS, SimulatedMove
+from tools.simulate.paces import ClientPace
+from tools.simulate.planting import Mutant, planted
+from tools.simulate.reading import read_log
+from tools.simulate.story import Story
+from tools.simulate.workload import SETTLING, ClientStage, RunningWorkloads
+from tools.simulate.workloads import compacted
+from tools.simulate.workloads.streams_group import streams_settings
+
+_NODES: Final = 3
+_KINDS: Final = (
+    FaultKind.KILL,
+    FaultKind.CRASH,
+    FaultKind.BLACKOUT,
+    FaultKind.PAUSE,
+    FaultKind.LOSS,
+    FaultKind.DELAY,
+    FaultKind.RESET,
+    FaultKind.ISOLATION,
+    FaultKind.SPLIT,
+    FaultKind.FULL_DISK,
+    FaultKind.ELECT,
+)
+_ROUND_TRIPS: Final = (0.03, 0.0, 0.03, 0.1, 0.25)
+_UNCLEAN: Final = {"unclean.leader.election.enable": "true"}
+_NO_MARGIN: Final = Mutant("", "sprawl.links.changes:_ahead_of", "+ EPOCHS_AHEAD", "+ 0")
+"""Each election at the source needs a new leader epoch at the copy. This is no bug."""
+
+
+class LinkedLogsError(AssertionError):
+    """The copy differs from its source."""
+
+
+class _TwoClusters(Story):
+    _min_isr: int
+
+    def build(self) -> ClientStage:
+        world, choices = self.simulation, self.choices
+        self._rng = rng = choices.rng("linked")
+        self._low_epochs = choices.chance("low_epochs", 0.5)
+        self.limit_seconds += choices.plan.seconds
+        world.links.default.latency = rng.choice((0.0003, 0.003, 0.03))
+        pace = ClientPace.drawn(choices.rng("pace"))
+        settings = {
+            "leader.imbalance.check.interval.seconds": "10",
+            "replica.lag.time.max.ms": "1000",
+            "min.insync.replicas": str(self._min_isr),
+            **streams_settings(pace),
+        }
+        self.source = SimulatedCluster(world, _NODES, settings, settings_of=choices.start_settings)
+        self.copy = following_cluster(world, self.source, _NODES, settings, settings_of=choices.start_settings)
+        set_distance(self.source, self.copy, choices.option("round_trip", rng.choice(_ROUND_TRIPS)))
+        self._runtime = world.driver.runtime
+        self._partitions = rng.randint(1, 3)
+        self._at_source = clients_of(self.source)
+        self._at_copy = clients_of(self.copy)
+        return ClientStage(self.source, names_of(self.source), pace, choices, loses_kept_logs=True)
+
+    def patched(self) -> AbstractContextManager[object]:
+        return planted(_NO_MARGIN) if self._low_epochs else nullcontext()
+
+    async def _strike_both(self) -> None:
+        nemeses = [self._nemesis(each) for each in (self.source, self.copy)]
+        cutting = asyncio.create_task(self._cut_link())
+        await asyncio.gather(*(self._strike(each) for each in nemeses))
+        cutting.cancel()
+        for nemesis in nemeses:
+            nemesis.heal()
+
+    async def _cut_link(self) -> None:
+        """Cuts the connections between some nodes of both clusters, now and then, while each cluster stays whole."""
+        while True:
+            await asyncio.sleep(self._rng.expovariate(1 / 8))
+            some = [
+                self._rng.sample(list(each.members.values()), self._rng.randint(1, _NODES))
+                for each in (self.source, self.copy)
+            ]
+            pairs = [self._rng.sample([one.name, other.name], 2) for one, other in product(*some)]
+            for pair in pairs:
+                self.simulation.links.block(*pair, both_ways=False)
+            await asyncio.sleep(self._rng.uniform(0.1, 8))
+            for pair in pairs:
+                self.simulation.links.between(*pair).tcp_blocked = False
+
+    def _nemesis(self, cluster: SimulatedCluster) -> Nemesis:
+        return Nemesis(self.simulation, cluster, lambda: False, list, list, self.done)
+
+    async def _strike(self, nemesis: Nemesis) -> None:
+        await nemesis.run(schedule(self._rng, self.choices.plan.seconds, _KINDS, self._rng.choice((2.0, 6.0))))
+
+    # -- the judge --------------------------------------------------------------------------------------------------
+
+    async def _until_equal(self, difference: Callable[[int], Awaitable[str]]) -> None:
+        """Raises `LinkedLogsError` if `difference` still finds one after a while."""
+        for index in range(self._partitions):
+            until, problem, pause = self.simulation.now + SETTLING, "no comparison yet", 0.5
+            while problem:
+                if self.simulation.now > until:
+                    raise LinkedLogsError(f"{TOPIC}-{index}: {problem}")
+                await asyncio.sleep(pause := pause * 1.5)  # each comparison reads all replicas
+                problem = await difference(index)
+
+    async def _compare_workloads(self) -> None:
+        for topic, partitions in self.stage.topics.items():
+            for index in range(partitions):
+                lacking = partial(self._lacking, topic, index)
+                await eventually(
+                    f"no offset of {topic}-{index} that the copy lacks", lacking, lambda offsets: not offsets
+                )
+
+    async def _lacking(self, topic: str, index: int) -> list[int]:
+        """Each cluster compacts at its own pace, so only the last record of a compacted topic counts."""
+        original = list((await read_log(self._at_source, topic, index)).items())
+        copied = await read_log(self._at_copy, topic, index)
+        owed = original[-1:] if topic == compacted.TOPIC else original
+        return [offset for offset, value in owed if copied.get(offset) != value]
+
+
+class MoveStory(_TwoClusters):
+    """Producers, consumers and a topic move to the copy and back (`moving.py`)."""
+
+    name = "move"
+    _min_isr = 2
+
+    def build(self) -> ClientStage:
+        stage = super().build()
+        ambush = self.choices.option("ambush", "")
+        consumers = self.choices.option("consumers", self._rng.choice(("", *CONSUMERS)))
+        self._move = SimulatedMove(
+            self._runtime, self.source, self.copy, self._partitions, self._rng, ambush, consumers
+        )
+        return stage
+
+    async def begin(self) -> None:
+        self.source.start()
+        await create(self._at_source, partitions=self._partitions, replicas=_NODES, min_isr=2)
+        self.copy.start()
+
+    async def play(self, workloads: RunningWorkloads) -> None:
+        await self._move.run(self._strike_both)
+
+    async def finish(self) -> None:
+        await self._move.judge()
+        await self._until_equal(self._move.difference)
+        await self._compare_workloads()
+
+
+class LinkStory(_TwoClusters):
+    """In half of the worlds, the source elects leaders that lack records. `link_incidents.py` ends the story."""
+
+    name = "link"
+    _min_isr = 1
+
+    def build(self) -> ClientStage:
+        stage = super().build()
+        self._unclean = self.choices.chance("unclean", 0.5)
+        self._readers = [EpochReader(self._at_copy, index) for index in range(self._partitions)]
+        self._groups = LinkedGroups(self._at_source, self._at_copy, self._rng)
+        self._incidents = LinkIncidents(self.source, self.copy, self._at_source, self._at_copy, self._rng)
+        return stage
+
+    async def begin(self) -> None:
+        self.source.start()
+        topic = {"min.insync.replicas": "1", **(_UNCLEAN if self._unclean else {})}
+        replicas = 2 if self._unclean else _NODES  # with three, the quorum would be lost with the last but one
+        await create(self._at_source, partitions=self._partitions, replicas=replicas, min_isr=1, settings=topic)
+        self.copy.start()
+
+    async def play(self, workloads: RunningWorkloads) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            clients = [
+                tasks.create_task(work)
+                for work in (
+                    *(self._produce(index) for index in range(self._partitions)),
+                    self._delete_records(),
+                    self._groups.commit(TOPIC, self._partitions),
+                    *(() if self._unclean else (self._groups.watch(TOPIC),)),
+                )
+            ]
+            reading = [tasks.create_task(reader.run()) for reader in self._readers]
+            await self._strike_both()
+            if self._unclean:
+                await self._incidents.elect_uncleanly()
+            await asyncio.sleep(5)
+            await workloads.stop()
+            for client in clients:
+                client.cancel()
+            await self._until_equal(self._difference)
+            for reader in reading:
+                reader.cancel()
+        self._readers = []
+
+    async def finish(self) -> None:
+        await self._compare_workloads()
+        await self._incidents.expire_records()
+        await self._incidents.move_group()
+        if self._rng.random() < 0.3:
+            await self._until_equal(self._difference)  # the new topic would hide a difference of the old one
+            await self._incidents.recreate_topic(self._partitions)
+        await self._until_equal(self._difference)
+        await self._incidents.lose_source()
+
+    async def _produce(self, partition: int) -> None:
+        """Sends records once each, whatever becomes of them."""
+        while True:
+            with suppress(ClientError, OSError, KeyError):
+                await send(self._at_source, partition, self._runtime.clock.wall_ms(), self._rng.randint(1, 3), acks=1)
+            await asyncio.sleep(self._rng.random() * 0.3)
+
+    async def _delete_records(self) -> None:
+        """Deletes old records, also some that the copy lacks."""
+        while True:
+            await asyncio.sleep(self._rng.uniform(5, 20))
+            index = self._rng.randrange(self._partitions)
+            with suppress(ClientError, OSError, KeyError):
+                first, last = await log_bounds(self._at_source, TOPIC, index)
+                await delete_records(self._at_source, index, self._rng.randint(first, last))
+
+    async def _difference(self, index: int) -> str:
+        try:
+            bounds = await log_bounds(self._at_source, TOPIC, index)
+            copied = await log_bounds(self._at_copy, TOPIC, index)
+            if self._unclean and bounds[0] <= copied[0]:  # the source's leader may have missed a deletion
+                start = max(
+                    start_of(each, index) for side in (self.source, self.copy) for each in replicas_of(side, index)
+                )
+                bounds, copied = (start, bounds[1]), (start, copied[1])
+            if copied != bounds:
+                return f"the source has offsets {bounds}, the copy {copied}"
+            expected = await self._whole(self.source, self._at_source, index, bounds)
+            found = await self._whole(self.copy, self._at_copy, index, bounds)
+        except (ClientError, OSError, KeyError) as problem:
+            return f"not readable: {problem!r}"
+        reference = next(iter(expected.values()))
+        for name, batches in {**expected, **found}.items():
+            if batches != reference:
+                at = next((two for two in zip(reference, batches, strict=False) if two[0] != two[1]), None)
+                return f"{name} differs from the source at {at}, {len(batches)} batches against {len(reference)}"
+        if not self._readers:
+            return ""
+        read = [each for each in self._readers[index].batches if each.base_offset >= bounds[0]]
+        if reference and (not read or read != reference[-len(read) :]):
+            return f"a consumer read {len(read)} batches, which are not the last ones of {len(reference)}"
+        return ""
+
+    async def _whole(
+        self, cluster: SimulatedCluster, links: ClientLinks, index: int, bounds: tuple[int, int]
+    ) -> Mapping[str, list[StoredBatch]]:
+        """Returns what each replica has."""
+        return {
+            member.name: await replica_batches(links, member.name, index, *bounds)
+            for member in replicas_of(cluster, index)
+        }

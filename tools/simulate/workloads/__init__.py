@@ -1,0 +1,1 @@
+"""The workloads, one in each module. `tools/simulate/run.py` lists them."""
