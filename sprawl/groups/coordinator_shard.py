@@ -56,7 +56,6 @@ from sprawl.groups.subscription import NO_PARTITIONS
 from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage
-from sprawl.metadata.notes import all_notes
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.runtime import Runtime
@@ -128,8 +127,8 @@ class GroupCoordinatorShard:
         self._shard = Shard(settings)
         self._starts = StartPositions(self._shard, additions or RecentAdditions())
         self._in_line: set[str] = set()
-        """Groups whose offsets were found in line with the deleted topics of `_in_line_with`."""
-        self._in_line_with: object = None
+        """Groups whose offsets were found in line with the deleted topics at the notes' version `_in_line_at`."""
+        self._in_line_at = -1
         migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
         self.consumers: Final = ConsumerGroupShell(
             runtime, self._shard, journal, image, self.give_way, self.succeed, migration
@@ -407,8 +406,8 @@ class GroupCoordinatorShard:
 
     async def _bring_in_line(self, group_id: str) -> None:
         """Lets no consumer of an undeleted topic find itself without offsets. Raises `ApiError`."""
-        if self._in_line_with is not all_notes(self._image()):
-            self._in_line_with = all_notes(self._image())
+        if self._in_line_at != self._image().notes_version:
+            self._in_line_at = self._image().notes_version
             self._in_line.clear()
         if group_id in self._in_line:
             return
@@ -422,7 +421,7 @@ class GroupCoordinatorShard:
                 raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, f"topic {deleted.name} is being undeleted")
         if held & self._image().topics_by_id.keys():
             raise ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "an open transaction has offsets of a renamed topic")
-        if not held and group_id in self._shard.groups and self._in_line_with is all_notes(self._image()):
+        if not held and group_id in self._shard.groups and self._in_line_at == self._image().notes_version:
             self._in_line.add(group_id)
 
     def _moves_of(self, group_id: str) -> list[GroupsRecord]:

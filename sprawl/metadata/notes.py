@@ -60,7 +60,10 @@ class Notes(Generic[K, V]):
 
 
 def all_notes(image: MetadataImage) -> Mapping[str, StoredSettings]:
-    """Returns the stored maps by name. Two images have the same object if no note has changed between them."""
+    """Returns the stored maps by name. The same object means the same notes.
+
+    Notes may have come and gone in between. To notice that, compare `image.notes_version`.
+    """
     return image.configs.get(_KIND, NO_RESOURCES)
 
 

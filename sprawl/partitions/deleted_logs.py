@@ -10,7 +10,6 @@ from uuid import UUID
 
 from sprawl.metadata.deleted_topics import deleted_topics, find_kept
 from sprawl.metadata.image import MetadataImage
-from sprawl.metadata.notes import all_notes
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.turns import in_turns
 from sprawl.storage.manager import LogManager
@@ -37,7 +36,7 @@ class DeletedLogs:
         self._changed = asyncio.Event()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is None or all_notes(old) is not all_notes(new):
+        if old is None or old.notes_version != new.notes_version:
             self._changed.set()
 
     async def run(self) -> None:

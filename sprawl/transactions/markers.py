@@ -19,7 +19,6 @@ from uuid import UUID
 
 from sprawl.metadata.deleted_topics import find_kept
 from sprawl.metadata.image import MetadataImage
-from sprawl.metadata.notes import all_notes
 from sprawl.metadata.voters import NOBODY
 from sprawl.runtime.pauses import pause_after
 from sprawl.transactions.metadata import (
@@ -203,7 +202,7 @@ class MarkerSender:
         await self._batches.stop()
 
     def image_changed(self, old: MetadataImage | None, new: MetadataImage) -> None:
-        if old is None or all_notes(old) is not all_notes(new):
+        if old is None or old.notes_version != new.notes_version:
             waiting, self._waiting = self._waiting, []
             for markers, partitions in waiting:
                 asyncio.get_running_loop().call_soon(self._route, markers, partitions)

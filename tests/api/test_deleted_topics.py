@@ -160,6 +160,7 @@ async def test_offsets_survive_a_coordinator_that_missed_the_deletion(tmp_path: 
         await api.world.create("orders")
         await api.world.commit("billing", "orders", 5)
         await api.world.commit("audit", "orders", 6)
+        assert await session.offsets("audit") == {("orders", 0): 6}  # the coordinator remembers that it has looked
         await api.world.delete("orders")
         await api.world.create("orders")
         await api.world.commit("billing", "orders", 1)
