@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any, cast
 
 import pytest
 
@@ -18,6 +17,8 @@ from sprawl_protocol.messages import (
 from tests.test_reassignment_simulated import Operator
 from tools.simulate.clients import read_whole
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.paces import ClientPace
+from tools.simulate.workload import ClientStage
 from tools.simulate.workloads.leader_acks import TOPIC, LeaderAcks
 from tools.simulated_runtime import Simulation
 
@@ -39,7 +40,8 @@ def test_a_planned_change_of_the_leader_costs_no_record_with_acks_1(how: str) ->
         cluster.start()
         operator = Operator(world, cluster)
         runtime = world.driver.runtime
-        load = LeaderAcks(runtime, operator.names, 0.002, {}, cast(Any, None), 0.0, min_isr=1)
+        load = LeaderAcks(ClientStage(cluster, operator.names, ClientPace(0.002)))
+        await load.begin()
         writing = asyncio.create_task(load.run())
         longest = 0.0
         for number in range(MOVES):

@@ -5,14 +5,16 @@ from __future__ import annotations
 import pytest
 
 from tools.simulate.census import Census, growing
-from tools.simulate.year import live_a_year
+from tools.simulate.run import simulate
+from tools.simulate.world import WorldPlan
 
 
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_nothing_grows_but_the_records() -> None:
-    outcome = live_a_year(visits=16)
-    assert outcome.leaks == {}
-    assert "disk bytes: transfers-N" in growing(outcome.censuses), "the census sees growth"
+    outcome = simulate(WorldPlan("year", 1, options={"visits": 16, "nodes_differ": False}))
+    assert not outcome.problem
+    assert outcome.done["growing count"], "the census sees growth"
 
 
 def test_a_steady_rise_is_growth_and_a_limit_a_step_or_a_sawtooth_is_none() -> None:

@@ -44,11 +44,12 @@ def output_of(program: str, packages: Path) -> list[str]:
 
 
 WORLDS = """
-from tools.simulate.run import plan, simulate
-for world in (plan(1, 7, pace="dense"), plan(2, 5, pace="dense", diskless=True), plan(3, 5, pace="dense", queues=True)):
-    outcome = simulate(world)
-    assert outcome.acknowledged and not outcome.problem, outcome.problem
-    print(outcome.events, outcome.acknowledged, outcome.read, outcome.digest)
+from tools.simulate.run import simulate
+from tools.simulate.world import WorldPlan
+for story, seed, workloads in (("faults", 1, None), ("diskless", 2, None), ("faults", 3, ["share-group", "delays"])):
+    outcome = simulate(WorldPlan(story, seed, 5, workloads, {"pace": "dense"}))
+    assert outcome.checked.total() and not outcome.problem, outcome.problem
+    print(outcome.events, outcome.checked, outcome.digest)
 """
 
 

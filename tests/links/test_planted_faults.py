@@ -28,8 +28,8 @@ from tests.links.test_verify_simulated import (
 )
 from tools.simulate.clients import TOPIC
 from tools.simulate.link_incidents import LOOKS, MovingGroup, eventually
-from tools.simulate.linked_worlds import MUTANTS
 from tools.simulate.links import order_until_done
+from tools.simulate.mutants.links import MUTANTS
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.transactions import TransactionWriter
 

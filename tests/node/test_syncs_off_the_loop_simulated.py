@@ -10,7 +10,8 @@ from sprawl.raft.raft import Raft
 from sprawl.storage.manager import LogManager
 from tools.simulate import write_ahead
 from tools.simulate.cluster import SimulatedCluster
-from tools.simulate.run import plan, simulate
+from tools.simulate.run import simulate
+from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.files import SimulatedFileSystem
 from tools.simulated_runtime.keyvalue import SimulatedState, SimulatedStore
@@ -75,7 +76,9 @@ def test_logs_sync_only_in_threads_whatever_is_done_to_them(monkeypatch):
 
 def test_nodes_with_faults_sync_only_in_threads(monkeypatch):
     watch = SyncWatch(monkeypatch, BrokerNode)
-    outcome = simulate(plan(1, 5, pace="dense"))
+    outcome = simulate(
+        WorldPlan("faults", 1, 5, ["offsets", "compacted", "recreated", "transactions"], {"pace": "dense"})
+    )
     assert not outcome.problem
     assert not watch.on_loop
     assert {"sync_dir", "write_atomic", "__setitem__"} <= watch.in_threads.keys()

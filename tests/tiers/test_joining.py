@@ -16,6 +16,9 @@ from tests.tiers.test_restore_simulated import backup_stands_still
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
+from tools.simulate.losses import NamedLosses
+from tools.simulate.paces import ClientPace
+from tools.simulate.workload import ClientStage
 from tools.simulate.workloads.transfers import Transfers
 
 QUARTER_MS = 15 * 60_000
@@ -102,8 +105,10 @@ def test_joined_segments_have_all_records_although_leaders_die_and_the_store_fai
 def test_aborted_transactions_stay_aborted() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3)
-        runtime = world.world.driver.runtime
-        transfers = Transfers(runtime, world.operator.names, 1.0, {**SMALL, "retention.ms": "-1"})
+        settings = {**SMALL, "retention.ms": "-1"}
+        stage = ClientStage(world.cluster, world.operator.names, ClientPace(1.0), settings_of=lambda _: settings)
+        transfers = Transfers(stage)
+        await transfers.begin()
         running = asyncio.create_task(transfers.run())
         await world.until(lambda: sum(world.tiering(node).counters.deleted_segments for node in (1, 2, 3)) >= 16)
         running.cancel()
@@ -111,7 +116,7 @@ def test_aborted_transactions_stay_aborted() -> None:
         for member in world.cluster.members.values():
             member.lose_caches()
             member.restart()
-        await transfers.settle()
+        await transfers.check(NamedLosses(world.world))
 
     tell(2, story, nodes=3, settings=OFTEN)
 

@@ -3,62 +3,126 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import random
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
+from contextlib import nullcontext
+from dataclasses import replace
 
 import pytest
-from tools.simulate.ledger import keep, told
 
-from tools.simulate.catching import caught_by
+from tools.simulate.__main__ import command_of, report
+from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.damage import DiskDamage
-from tools.simulate.faults import FaultKind, schedule
+from tools.simulate.faults import FaultKind
 from tools.simulate.mutants import MUTANTS
 from tools.simulate.paces import PACES
+from tools.simulate.pairs import scenes
 from tools.simulate.planting import Mutant, StaleMutantError, planted
-from tools.simulate.run import WorldOutcome, plan, simulate
+from tools.simulate.run import STORIES, WORKLOADS, WorldOutcome, compose, simulate
 from tools.simulate.shrink import shrink
+from tools.simulate.workload import Workload
+from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
 
-COURSES = [
-    ("dense", 7.0, 1),
-    ("calm", 20.0, 6),
-    ("quiet", 100.0, 8),
-]
+SMALL = {"pace": "calm", "nodes": 3, "layout": None, "partitions": 1, "pause": 0.5}
 
 
-@pytest.mark.parametrize(("pace", "seconds", "seed"), COURSES)
-def test_a_cluster_survives_its_faults(pace: str, seconds: float, seed: int) -> None:
-    outcome = simulate(plan(seed, seconds, pace=pace))
-    command = f"python -m tools.simulate --seed {seed} --seconds {seconds} --pace {pace}"
-    assert not outcome.problem, f"{command}: {outcome.problem}"
-    assert outcome.acknowledged
-    assert outcome.read
-    assert outcome.compared
+def story_of(plan):
+    with Simulation(plan.seed) as simulation:
+        return compose(simulation, plan)[0]
 
 
-def test_quiet_worlds_are_long_and_dense_ones_short() -> None:
-    plans = [plan(seed, 100) for seed in range(300)]
-    assert sum(each.seconds for each in plans) / 300 == pytest.approx(100, rel=0.15)
-    assert {each.seconds for each in plans} == {100 * pace.stretch for pace in PACES.values()}
+def clean_outcome(plan):
+    outcome = simulate(plan)
+    assert not outcome.problem, command_of(plan)
+    return outcome
+
+
+@pytest.mark.parametrize("story", ["faults", "restore"])
+def test_short_world_is_well(story):
+    outcome = clean_outcome(WorldPlan(story, 1, 4, ["offsets", "transactions"], SMALL | {"pace": "dense"}))
+    assert +outcome.checked and +outcome.done
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", ["faults", "repair"])
+def test_all_workloads_keep_their_promises(story):
+    outcome = clean_outcome(WorldPlan(story, 2, 15, WORKLOADS, SMALL if story == "faults" else {}))
+    assert outcome.checked.keys() == WORKLOADS.keys()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("story", STORIES)
+def test_failing_check_of_any_workload_fails_the_story_and_nothing_else_does(story, monkeypatch):
+    async def fail(workload, losses):
+        raise AssertionError("checked")
+
+    for kind in WORKLOADS.values():
+        monkeypatch.setattr(kind, "check", fail)
+        if kind.name != "records":  # the others only cost time here
+            monkeypatch.setattr(kind, "begin", Workload.begin)
+            monkeypatch.setattr(kind, "run", Workload.begin)
+    options = {"pace": "quiet"} if issubclass(STORIES[story], STORIES["faults"]) else {}
+    outcome = simulate(WorldPlan(story, 1, 5, WORKLOADS, options))
+    assert set(outcome.problems) == {f"{name}: AssertionError: checked" for name in WORKLOADS}
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scene", [scene.__name__ for scene in (*scenes.LOADS, *scenes.FAULTS)])
+def test_clients_get_through_any_node_what_they_get_directly(scene):
+    clean_outcome(WorldPlan("routing", 1, workloads=(), options={"scenes": [scene]}))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("story", "seed"),
+    [
+        pytest.param("maintenance", 1036, id="a second machine that was cut off allows no eviction of the first"),
+        pytest.param("repair", 1256, id="a second recovery skips the counters of a first one that left no backup"),
+        pytest.param("maintenance", 2056, id="machines that join wait for the stop of a lone one"),
+    ],
+)
+def test_world_that_once_failed_is_well(story, seed):
+    clean_outcome(WorldPlan(story, seed, workloads=(), options={"nodes_differ": False}))
+
+
+def test_report_names_the_pairs_that_were_never_checked():
+    checked = Counter(dict.fromkeys(WORKLOADS, 1) | {"delays": 0})
+    lines = list(report([WorldOutcome(WorldPlan("link", 1), checked=checked)], ["link", "year"]))
+    assert "never checked in link: delays" in lines
+    assert f"never checked in year: {', '.join(WORKLOADS)}" in lines
+
+
+@pytest.mark.parametrize("story", STORIES)
+def test_nodes_differ_in_their_start_settings(story):
+    cluster = story_of(WorldPlan(story, 1, options={"nodes_differ": True})).stage.cluster
+    assert len({cluster.join().config["replica.fetch.max.bytes"] for _ in range(10)}) > 1
+
+
+def test_unknown_option_is_refused():
+    with pytest.raises(ValueError, match="no option paces"):
+        simulate(WorldPlan("faults", 1, options={"paces": "calm"}))
+
+
+def test_paces_keep_the_average_length_of_worlds():
     assert sum(pace.share for pace in PACES.values()) == pytest.approx(1)
+    assert sum(pace.share * pace.stretch for pace in PACES.values()) == pytest.approx(1, rel=0.05)
 
 
-def test_the_same_seed_takes_the_same_course_whatever_was_simulated_before() -> None:
-    first, _, second = (simulate(plan(seed, 3, pace="dense")) for seed in (2, 5, 2))
+def test_the_same_seed_takes_the_same_course_whatever_was_simulated_before():
+    first, _, second = (simulate(WorldPlan("faults", seed, 1, ["offsets"], SMALL)) for seed in (2, 5, 2))
     assert (first.digest, first.events) == (second.digest, second.events)
 
 
-def test_every_mutant_can_still_be_planted_and_leaves_no_trace() -> None:
+def test_every_mutant_fits_the_code_and_its_world_and_leaves_no_trace():
     for mutant in MUTANTS:
-        with planted(mutant):
-            pass
-        with planted(mutant):  # it is as it was, or it could not be planted again
-            pass
-    assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS) >= 25
+        story_of(revealing_world(mutant, 0))
+        for _ in range(2):  # the code is as it was, or the bug could not be planted again
+            with planted(mutant.beside) if mutant.beside else nullcontext(), planted(mutant):
+                pass
+    assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS)
 
 
 def test_a_mutant_whose_target_is_gone_says_so() -> None:
@@ -68,31 +132,24 @@ def test_a_mutant_whose_target_is_gone_says_so() -> None:
             pass
 
 
-def test_a_planted_bug_is_caught() -> None:
-    assert caught_by("no-dedup", 5, 3, share=0.5).seed is not None  # small worlds
+@pytest.mark.long
+@pytest.mark.parametrize("name", ["no-epoch-check-on-fetch", "odd-name-ends-relay", "schema-ids-go-on"])
+def test_a_planted_bug_is_caught(name):
+    (mutant,) = (mutant for mutant in MUTANTS if mutant.name == name)
+    assert caught_by(replace(mutant, world={**mutant.world, "seconds": 5}), range(30)).seed is not None
 
 
-def test_reduced_fault_schedule_keeps_remaining_faults_unchanged() -> None:
-    whole = plan(11, 60, pace="dense")
-    some = plan(11, 60, pace="dense", only=[0, 3, 4])
-    assert some.faults == tuple(whole.faults[number] for number in (0, 3, 4))
-    assert (some.nodes, some.partitions, some.settings) == (whole.nodes, whole.partitions, whole.settings)
+def test_reduced_fault_schedule_keeps_all_else_unchanged():
+    whole, some = (
+        story_of(WorldPlan("faults", 11, 60, (), {"pace": "dense", **only})) for only in ({}, {"only": [0, 3]})
+    )
+    assert some.faults == [whole.faults[0], whole.faults[3]]
+    assert some.plan == whole.plan
 
 
-def test_every_kind_of_fault_is_drawn() -> None:
-    drawn = {fault.kind for seed in range(40) for fault in plan(seed, 60, pace="dense").faults}
-    assert drawn == set(FaultKind)
-    assert {fault.kind for fault in schedule(random.Random(1), 60, [FaultKind.KILL], 1.0)} == {FaultKind.KILL}
-
-
-def test_topics_for_acks_1_keep_eligible_leaders_where_a_disk_may_be_lost() -> None:
-    """With min.insync.replicas=1 a partition has no leader after the disk of its last in-sync replica was lost."""
-    lossy = {FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION}
-    for seed in range(40):
-        drawn = plan(seed, 10, pace="dense")
-        assert drawn.leader_acks_min_isr == (2 if lossy & {fault.kind for fault in drawn.faults} else 1)
-        assert plan(seed, 10, pace="dense", only=[]).leader_acks_min_isr == drawn.leader_acks_min_isr
-    assert {plan(seed, 10, pace="dense").leader_acks_min_isr for seed in range(40)} == {1, 2}
+def test_every_kind_of_fault_is_drawn():
+    stories = (story_of(WorldPlan("faults", seed, 60, (), {"pace": "dense"})) for seed in range(40))
+    assert {fault.kind for story in stories for fault in story.faults} == set(FaultKind)
 
 
 def test_shrinking_finds_the_two_faults_that_matter() -> None:
@@ -119,17 +176,3 @@ def test_no_disk_is_wiped_while_a_replica_is_missing() -> None:
 
         assert not world.run(story(), limit=60)
         assert {node_id: member.machine.disk.names for node_id, member in cluster.members.items()} == disks
-
-
-def test_the_ledger_adds_up_what_was_simulated(tmp_path: Path) -> None:
-    file = tmp_path / "ledger.jsonl"
-    well = WorldOutcome(
-        1, virtual_seconds=1800, cpu_seconds=6, events=10, acknowledged=3, fired=Counter({FaultKind.KILL: 2})
-    )
-    ill = WorldOutcome(2, problem="HistoryError: lost", virtual_seconds=1800, events=5)
-    for outcome in (well, ill):
-        keep(file, "abc", f"--seed {outcome.seed}", outcome)
-    lines = list(told(json.loads(line) for line in file.read_text().splitlines()))
-    assert "| all | 1-2 | 2 | 1.00 | 6 | 15 | 3 | 2 | 1 |" in lines
-    assert "| kill | 2 |" in lines
-    assert lines[-2:] == ["Failed at `abc`: HistoryError: lost", "`--seed 2`"]

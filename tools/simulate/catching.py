@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,10 +34,11 @@ def revealing_world(mutant: Mutant, seed: int) -> WorldPlan:
 
 
 def caught_by(mutant: Mutant, seeds: Iterable[int]) -> MutantVerdict:
-    for seed in seeds:
-        world = revealing_world(mutant, seed)
-        with planted(mutant):
-            problem = simulate(world).problem
-        if problem and not simulate(world).problem:
-            return MutantVerdict(mutant.name, seed, problem)
+    with planted(mutant.beside) if mutant.beside else nullcontext():
+        for seed in seeds:
+            world = revealing_world(mutant, seed)
+            with planted(mutant):
+                problem = simulate(world).problem
+            if problem and not simulate(world).problem:
+                return MutantVerdict(mutant.name, seed, problem)
     return MutantVerdict(mutant.name, None, "")

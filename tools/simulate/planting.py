@@ -38,6 +38,8 @@ class Mutant:
     """Options of the worlds that reveal the bug soon, and their `workloads` and `seconds`."""
     also: Mutant | None = None
     """Another change that belongs to the bug."""
+    beside: Mutant | None = None
+    """A harmless change, such as a delay, that reveals the bug. Worlds must be clean with it alone."""
     story: str = "faults"
 
 

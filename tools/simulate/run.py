@@ -20,7 +20,7 @@ from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.routing import RoutingStory
 from tools.simulate.stories.year import YearStory
 from tools.simulate.story import Story
-from tools.simulate.workload import SETTLING, RunningWorkloads, Workload
+from tools.simulate.workload import SETTLING, RunningWorkloads, Workload, run_all
 from tools.simulate.workloads.compacted import CompactedTopic
 from tools.simulate.workloads.delays import SimulatedDelays
 from tools.simulate.workloads.deletions import Deletions
@@ -76,7 +76,6 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
         SimulatedDelays,
     )
 }
-"""In the order in which they begin and are checked."""
 _CHECK_SECONDS: Final = 2 * SETTLING
 
 
@@ -149,22 +148,24 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
 async def _run(story: Story, workloads: list[Workload], outcome: WorldOutcome) -> None:
     async with story.background():
         await story.begin()
-        for workload in workloads:
-            await workload.begin()
+        await run_all(workload.begin() for workload in workloads)
         running = RunningWorkloads(workloads, story.spawn, NamedLosses(story.simulation))
         await story.play(running)
         await running.stop()
-        for workload in workloads:
-            outcome.checked[workload.name] += workload.acknowledged
-            try:
-                async with asyncio.timeout(_CHECK_SECONDS):
-                    await workload.check(running.losses)
-            except Exception as problem:
-                log.exception("the check of %s has failed", workload.name)
-                outcome.problems.append(f"{workload.name}: {_described(problem)}")
-        if not outcome.problems:
-            await story.finish()
+        await run_all(_check(workload, running.losses, outcome) for workload in workloads if not workload.needs)
+        await run_all(_check(workload, running.losses, outcome) for workload in workloads if workload.needs)
+        await story.finish()
     story.stage.cluster.stop()
+
+
+async def _check(workload: Workload, losses: NamedLosses, outcome: WorldOutcome) -> None:
+    outcome.checked[workload.name] += workload.acknowledged
+    try:
+        async with asyncio.timeout(_CHECK_SECONDS):
+            await workload.check(losses)
+    except Exception as problem:
+        log.exception("the check of %s has failed", workload.name)
+        outcome.problems.append(f"{workload.name}: {_described(problem)}")
 
 
 def _described(problem: BaseException) -> str:

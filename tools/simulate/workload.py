@@ -85,7 +85,7 @@ class Workload(ABC):
     share: ClassVar[float] = 0.3
     """Share of the worlds."""
     needs: ClassVar[tuple[str, ...]] = ()
-    """Names of other workloads."""
+    """Names of other workloads, which need none themselves. They are checked first."""
     is_steady: ClassVar[bool] = False
     """True if the clients go on while a cluster becomes whole again."""
 

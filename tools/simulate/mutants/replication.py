@@ -28,6 +28,13 @@ _HANDED_OVER: Final = {
     "faults": tuple(SimulatedFault(at, 1.2, FaultKind.COORDINATORS, at) for at in range(4, 25, 4)),
 }
 """Former coordinators leave the in-sync replicas before their leases end."""
+_BUSY_REPLICAS: Final = Mutant(
+    "",
+    f"{_FETCHER}._take",
+    "if not _only_appends(partition, data) or",
+    "if (data.records and await sleep(0.1)) or not _only_appends(partition, data) or",
+)
+"""Fetched records wait, as they do for the lock of a busy replica. So the replica's role can change meanwhile."""
 
 MUTANTS: Final = (
     Mutant(
@@ -182,8 +189,9 @@ MUTANTS: Final = (
         f"{_FETCHER}._is_as_asked",
         "return False",
         "pass",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.KILL, FaultKind.ELECT, FaultKind.MOVE),
+        world={**RECORDS, "partitions": 4},
+        beside=_BUSY_REPLICAS,
     ),
     Mutant(
         "truncation-skipped",
