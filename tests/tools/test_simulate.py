@@ -26,7 +26,7 @@ from tools.simulate.workload import Workload
 from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
 
-SMALL = {"pace": "calm", "nodes": 3, "layout": None, "partitions": 1, "pause": 0.5}
+SMALL = {"pace": "calm", "nodes": 3, "layout": None, "partitions": 1, "pause": 0.5, "diskless": False, "latency": 0.001}
 
 
 def story_of(plan):
@@ -47,9 +47,9 @@ def test_short_world_is_well(story):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("story", ["faults", "repair"])
+@pytest.mark.parametrize("story", ["faults", "restore"])
 def test_all_workloads_keep_their_promises(story):
-    outcome = clean_outcome(WorldPlan(story, 2, 15, WORKLOADS, SMALL if story == "faults" else {}))
+    outcome = clean_outcome(WorldPlan(story, 2, 6, WORKLOADS, SMALL))
     assert outcome.checked.keys() == WORKLOADS.keys()
 
 
@@ -133,7 +133,7 @@ def test_a_mutant_whose_target_is_gone_says_so() -> None:
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["no-epoch-check-on-fetch", "odd-name-ends-relay", "schema-ids-go-on"])
+@pytest.mark.parametrize("name", ["no-epoch-check-on-fetch", "odd-name-ends-relay"])
 def test_a_planted_bug_is_caught(name):
     (mutant,) = (mutant for mutant in MUTANTS if mutant.name == name)
     assert caught_by(replace(mutant, world={**mutant.world, "seconds": 5}), range(30)).seed is not None

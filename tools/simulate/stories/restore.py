@@ -73,4 +73,7 @@ class RestoreStory(FaultsStory):
         first.config |= self.choices.start_settings(first.node_id)
         first.start()
         self.stage.names[:] = [first.name]
+        while not first.ready:
+            assert first.up, f"the restored node does not start: {first.endings}"
+            await asyncio.sleep(0.1)
         return report
