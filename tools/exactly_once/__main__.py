@@ -16,7 +16,7 @@ from tools.exactly_once.coins import Coins
 from tools.exactly_once.copier import Copier
 from tools.exactly_once.course import ExactlyOncePlan, run
 from tools.exactly_once.streams import StreamsGroups, StreamsSmoke
-from tools.exactly_once.workload import Workload
+from tools.exactly_once.workload import ExactlyOnceWorkload
 from tools.sharing.http_workload import HttpSharing
 from tools.sharing.keyed_workload import KeyedSharing
 from tools.sharing.workload import Sharing
@@ -34,7 +34,7 @@ class WorkloadName(Enum):
 
 _POSSIBLE: Final = frozenset({ChaosKind.KILL, ChaosKind.PAUSE, ChaosKind.RESTART})
 _DISKLESS: Final = OF_STORE | OF_DISKLESS
-_WORKLOADS: Final[dict[WorkloadName, type[Workload]]] = {
+_WORKLOADS: Final[dict[WorkloadName, type[ExactlyOnceWorkload]]] = {
     WorkloadName.COINS: Coins,
     WorkloadName.COPIER: Copier,
     WorkloadName.SHARING: Sharing,

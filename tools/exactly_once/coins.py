@@ -20,7 +20,7 @@ from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from tools.bench.kafka_dist import obtain
 from tools.exactly_once.applications import Application, Fleet, compiled, java_command
 from tools.exactly_once.reading import read_committed
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 
 ACCOUNTS: Final = "accounts"
 GROUP: Final = "movers"
@@ -31,7 +31,7 @@ _AUDIT_SECONDS: Final = 180.0
 _quiet: Final = logging.getLogger("librdkafka")
 
 
-class Coins(Workload):
+class Coins(ExactlyOnceWorkload):
     kill_seconds: ClassVar[float] = 15.0
     audit_every: ClassVar[float] = 40.0
     """Seconds between two audits."""

@@ -10,7 +10,7 @@ from confluent_kafka import Consumer, KafkaException, TopicPartition
 from tools.exactly_once.applications import Application, java_command
 from tools.exactly_once.feeder import Feeder
 from tools.exactly_once.reading import read_committed
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 
 _INPUT: Final = "input"
 _OUTPUT: Final = "output"
@@ -22,7 +22,7 @@ _SHARE_OF_FEEDING: Final = 0.9
 """Share of the time with faults in which input is written."""
 
 
-class Copier(Workload):
+class Copier(ExactlyOnceWorkload):
     def __init__(self, place: WorkloadPlace) -> None:
         super().__init__(place)
         seconds = place.seconds * _SHARE_OF_FEEDING

@@ -19,7 +19,7 @@ from tools.chaos.network import Direct
 from tools.chaos.store import ChaosStore
 from tools.chaos.timeline import FaultTimeline
 from tools.exactly_once.applications import Fleet
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 
 _SETTINGS: Final = {"default.replication.factor": "3", "transaction.state.log.replication.factor": "3"}
 _WHOLE_SECONDS: Final = 120.0
@@ -49,7 +49,7 @@ class ExactlyOnceOutcome:
 
 
 def run(
-    plan: ExactlyOncePlan, workload_class: Callable[[WorkloadPlace], Workload], say: Callable[[str], None]
+    plan: ExactlyOncePlan, workload_class: Callable[[WorkloadPlace], ExactlyOnceWorkload], say: Callable[[str], None]
 ) -> ExactlyOnceOutcome:
     plan.directory.mkdir(parents=True, exist_ok=True)
     outcome = ExactlyOnceOutcome()
@@ -85,7 +85,7 @@ def run(
         store=bucket,
     )
     fleet: Fleet | None = None
-    workload: Workload | None = None
+    workload: ExactlyOnceWorkload | None = None
     try:
         if bucket is not None:
             bucket.start()
@@ -126,7 +126,7 @@ def _harm(
     cluster: ChaosCluster,
     nemesis: ChaosNemesis,
     fleet: Fleet,
-    workload: Workload,
+    workload: ExactlyOnceWorkload,
     problem: Callable[[str], None],
 ) -> None:
     nemesis.act()
@@ -141,7 +141,11 @@ def _harm(
 
 
 def _finish(
-    cluster: ChaosCluster, observer: Observer, fleet: Fleet, workload: Workload, problem: Callable[[str], None]
+    cluster: ChaosCluster,
+    observer: Observer,
+    fleet: Fleet,
+    workload: ExactlyOnceWorkload,
+    problem: Callable[[str], None],
 ) -> None:
     def look() -> None:
         cluster.look()

@@ -14,7 +14,7 @@ from typing import ClassVar, Final
 
 from tools.bench.kafka_dist import obtain, obtain_streams
 from tools.exactly_once.applications import Application, compiled, java_command
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 
 SOURCE: Final = Path(__file__).with_name("StreamsSmoke.java")
 TOPICS: Final = (
@@ -29,7 +29,7 @@ _RECORDS_PER_SECOND: Final = 100
 _SETTINGS: Final = ("replication.factor=3", "num.stream.threads=1", "statestore.cache.max.bytes=1000000")
 
 
-class StreamsSmoke(Workload):
+class StreamsSmoke(ExactlyOnceWorkload):
     kill_seconds: ClassVar[float] = 60.0
     patience: ClassVar[float] = 420.0
     protocol: ClassVar[Sequence[str]] = ("consumer.session.timeout.ms=10000", "consumer.heartbeat.interval.ms=2000")

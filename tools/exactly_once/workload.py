@@ -25,7 +25,7 @@ class WorkloadPlace:
     """HTTP addresses of the nodes."""
 
 
-class Workload(ABC):
+class ExactlyOnceWorkload(ABC):
     kill_seconds: ClassVar[float] = 15.0
     """Seconds between two kills of applications, at most."""
     patience: ClassVar[float] = 600.0

@@ -17,7 +17,7 @@ from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, C
 
 from tools.bench.kafka_dist import obtain
 from tools.exactly_once.applications import Application, compiled, java_command
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 from tools.sharing.work_log import WorkLog
 from tools.sharing.workload import unfinished_records
 
@@ -32,7 +32,7 @@ SOURCES: Final = Path(__file__).parent / "workers"
 _SETTINGS: Final = {"share.key.order.mode": "strict", "share.auto.offset.reset": "earliest"}
 
 
-class KeyedSharing(Workload):
+class KeyedSharing(ExactlyOnceWorkload):
     kill_seconds = 8.0
 
     def __init__(self, place: WorkloadPlace) -> None:

@@ -14,7 +14,7 @@ from sprawl.operations.groups import describe_group
 from sprawl.wire.client import ClientError
 from tools.exactly_once.applications import Application, java_command
 from tools.exactly_once.feeder import Feeder
-from tools.exactly_once.workload import Workload, WorkloadPlace
+from tools.exactly_once.workload import ExactlyOnceWorkload, WorkloadPlace
 from tools.sharing.consumer_output import AcknowledgementKind, ConsumerOutput
 from tools.sharing.judge import ShareJudge
 
@@ -37,7 +37,7 @@ _SHARE_OF_FEEDING: Final = 0.9
 _ASK_SECONDS: Final = 20.0
 
 
-class Sharing(Workload):
+class Sharing(ExactlyOnceWorkload):
     def __init__(self, place: WorkloadPlace) -> None:
         super().__init__(place)
         self._feeder = Feeder(

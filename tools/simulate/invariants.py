@@ -299,6 +299,10 @@ class Invariants:
         topics = self._newest.topics.values() if self._newest is not None else ()
         return [each.replicas for topic in topics for each in topic.partitions if len(each.replicas) > 1]
 
+    def follow_repaired_cluster(self) -> None:
+        """A repaired cluster may have lower metadata offsets than the former one had."""
+        self._noted = self.newest_image()
+
     def agreed_epoch(self, group: str) -> int | None:
         """Returns the leader epoch of the group's coordinator, or None if a node does not know it yet."""
         image = self._noted

@@ -88,6 +88,7 @@ class SimulatedStreams(Workload):
     async def check(self, losses: NamedLosses) -> None:
         offsets = [await journal.check(self._links, losses) for journal in self._journals]
         if losses:
+            self._stage.invariants.follow_repaired_cluster()
             await create(self._links, topic=_CHANGELOG, partitions=self._tasks, replicas=1, min_isr=1)  # if it is lost
             self._begin_history()
             for task, offset in enumerate(offsets):
