@@ -14,6 +14,8 @@ from tools.simulate.world import WorldPlan
 
 _PACES: Final = (("dense", 25.0), ("calm", 60.0))
 """Paces in turn, with their seconds of faults. Some bugs need quiet phases, because disks are wiped only then."""
+_clean_worlds: dict[str, bool] = {}
+"""Many bugs share a world."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +41,13 @@ def caught_by(mutant: Mutant, seeds: Iterable[int]) -> MutantVerdict:
             world = revealing_world(mutant, seed)
             with planted(mutant):
                 problem = simulate(world).problem
-            if problem and not simulate(world).problem:
+            if problem and _is_clean(world, mutant.beside):
                 return MutantVerdict(mutant.name, seed, problem)
     return MutantVerdict(mutant.name, None, "")
+
+
+def _is_clean(world: WorldPlan, harmless: Mutant | None) -> bool:
+    key = repr((world, harmless))
+    if key not in _clean_worlds:
+        _clean_worlds[key] = not simulate(world).problem
+    return _clean_worlds[key]
