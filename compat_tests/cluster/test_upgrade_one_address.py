@@ -28,7 +28,7 @@ def is_in_sync(address: str) -> bool:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", ["7940ad0", "5dfda9c"])
+@pytest.mark.parametrize("commit", ["7940ad0", "5dfda9c", "dbaf6f0"])
 def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
     released = earlier_version(commit, tmp_path / "released")
     with Proxy() as proxy:
