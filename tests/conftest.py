@@ -19,6 +19,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from sprawl.runtime import collector
 from tools.harness.sprawl_server import SprawlServer
 
 settings.register_profile(
@@ -30,11 +31,11 @@ settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "same-examples"))
 
 @pytest.hookimpl(wrapper=True)
 def pytest_collection(session: pytest.Session) -> Iterator[None]:
-    """Collects without searching for garbage: modules and tests stay until the end."""
+    """Collects without searching for garbage: modules and tests stay until the end. Then collects as a node."""
     gc.disable()
     _compile_a_share(session.config)
     result = yield
-    gc.freeze()
+    collector.calm()
     gc.enable()
     return result
 

@@ -112,7 +112,7 @@ class Application:
 
         def write():
             for partition in cycle(PARTITIONS):
-                if over.wait(0.04):
+                if over.wait(0.04 * min(PAUSE_SECONDS, 25)):
                     return
                 producer.produce(self.name, b"order", partition=partition)
                 self.ends[partition] += 1

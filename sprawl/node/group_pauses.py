@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
+from typing import TypeVar
 from uuid import UUID
 
 from sprawl.contract.diagnosis import some_names
@@ -19,8 +21,9 @@ from sprawl.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
+from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.events.event_log import OFFSETS_MOVED
-from sprawl.groups.coordinator import GroupCoordinator
+from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.saved_offsets import NO_OFFSET
 from sprawl.groups.share.group import ShareGroup
@@ -32,27 +35,39 @@ from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation, Requester, check_access, group, topic
 from sprawl_protocol.errors import ApiError, ErrorCode
 
+Q = TypeVar("Q", bound=OneGroup)
+
 
 class GroupPauseCalls:
     def __init__(
         self,
         node: NodeParts,
         metadata: MetadataFeature,
-        coordinator: GroupCoordinator,
+        groups: LedPartitions[GroupCoordinatorShard],
         reload_shares: Callable[[str], None],
     ) -> None:
         self._node = node
         self._metadata = metadata
-        self._coordinator = coordinator
+        self._groups = groups
         self._reload_shares = reload_shares
 
     def serve(self) -> None:
         calls = self._metadata.calls
-        calls.serve(PAUSE_STATUS, self._status)
-        calls.serve(PAUSE_GROUP, self._pause)
-        calls.serve(RESUME_GROUP, self._resume)
-        calls.serve(MOVE_PAUSED, self._move)
+        calls.serve(PAUSE_STATUS, partial(self._with_proof, self._status))
+        calls.serve(PAUSE_GROUP, partial(self._with_proof, self._pause))
+        calls.serve(RESUME_GROUP, partial(self._with_proof, self._resume))
+        calls.serve(MOVE_PAUSED, partial(self._with_proof, self._move))
         calls.serve(RELOAD_SHARES, self._reload)
+
+    async def _with_proof(
+        self, answer: Callable[[Requester, Q], Awaitable[PauseStatus]], requester: Requester, query: Q
+    ) -> PauseStatus:
+        """A replaced coordinator would find no pause to end, and report success."""
+        proofs = self._groups.proofs([query.group])
+        status = await answer(requester, query)
+        for proof in proofs:
+            await proof.wait()
+        return status
 
     def _check(self, requester: Requester, query: OneGroup, *operations: Operation) -> None:
         for operation in (Operation.DESCRIBE, *operations):
@@ -60,12 +75,12 @@ class GroupPauseCalls:
 
     async def _status(self, requester: Requester, query: OneGroup) -> PauseStatus:
         self._check(requester, query)
-        return self._coordinator.shard_of(query.group).pauses.status(query.group)
+        return self._groups.shard_of(query.group).pauses.status(query.group)
 
     async def _pause(self, requester: Requester, query: PauseQuery) -> PauseStatus:
         self._check(requester, query, Operation.ALTER_CONFIGS)
         require(self._node.image(), Capability.GROUP_PAUSES)
-        pauses, options = self._coordinator.shard_of(query.group).pauses, query.options
+        pauses, options = self._groups.shard_of(query.group).pauses, query.options
         if await pauses.pause(query.group, str(requester.principal), options):
             length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
             self._note("group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}")
@@ -73,7 +88,7 @@ class GroupPauseCalls:
 
     async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:
         self._check(requester, query, Operation.ALTER_CONFIGS)
-        pauses = self._coordinator.shard_of(query.group).pauses
+        pauses = self._groups.shard_of(query.group).pauses
         if await pauses.resume(query.group, query.move_id):
             self._note("group-resumed", requester, query, "resumed it")
         return pauses.status(query.group)
@@ -84,7 +99,7 @@ class GroupPauseCalls:
             TopicNamePartition(row.topic, row.partition): self._commit_of(requester, row)
             async for row in in_turns(query.offsets)
         }
-        shard = self._coordinator.shard_of(query.group)
+        shard = self._groups.shard_of(query.group)
         if isinstance(shard.groups.get(query.group), ShareGroup):
             starts = {(commit.topic_id, at.partition): commit.offset for at, commit in offsets.items()}
             await self._move_shares(requester, query.group, starts)
@@ -104,7 +119,7 @@ class GroupPauseCalls:
 
     async def _move_shares(self, requester: Requester, group_id: str, starts: Mapping[tuple[UUID, int], int]) -> None:
         """Leaders keep the state of a share partition while members have sessions, so they must load it again."""
-        shard = self._coordinator.shard_of(group_id)
+        shard = self._groups.shard_of(group_id)
         results = await shard.shares.reset_offsets(group_id, starts, lambda _: shard.pauses.check_still(group_id))
         topics = self._node.image().topics_by_id
         leaders = {topics[topic_id].partitions[index].leader for topic_id, index in starts if topic_id in topics}

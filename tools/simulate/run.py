@@ -13,6 +13,7 @@ from typing import Final
 
 from tools.simulate.losses import NamedLosses
 from tools.simulate.operators.maintenance import MaintenanceStory
+from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
 from tools.simulate.stories.links import LinkStory, MoveStory
@@ -51,6 +52,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         RestoreStory,
         RepairStory,
         MaintenanceStory,
+        PauseStory,
         RoutingStory,
         LinkStory,
         MoveStory,

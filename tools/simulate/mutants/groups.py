@@ -16,6 +16,30 @@ _LONG_SPLIT: Final = SimulatedFault(8.0, 25.0, FaultKind.SPLIT, 1)
 
 MUTANTS: Final = (
     Mutant(
+        "late-commit-undoes-a-move",
+        "sprawl.groups.pauses:check_late_commit",
+        "not stored.has_moved",
+        "True",
+        world={"workloads": ()},
+        story="pauses",
+    ),
+    Mutant(
+        "failover-forgets-a-pause",
+        "sprawl.groups.shard:Shard.replay",
+        "self.apply_pause(record)",
+        "pass",
+        world={"workloads": ()},
+        story="pauses",
+    ),
+    Mutant(
+        "abandoned-pause-never-ends",
+        "sprawl.groups.pause_shell:GroupPauseShell._end_state_if_due",
+        "now_ms >= stored.pause.until",
+        "False",
+        world={"workloads": ()},
+        story="pauses",
+    ),
+    Mutant(
         "offset-commit-before-replication",
         "sprawl.coordinators.journal:CoordinatorJournal._write_next",
         "await append.commit.wait()",
