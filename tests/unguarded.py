@@ -10,13 +10,17 @@ from sprawl.coordinators.topic import CoordinatorNode
 from sprawl.handlers.fetch import FetchHandlers
 from sprawl.handlers.produce import ProduceHandlers
 from sprawl.handlers.topics import TopicHandlers
+from sprawl.objects.deletion import without_history
 from sprawl.partitions import append
 from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica import Replica
 from sprawl.routing.old_rights import OldRights
 from sprawl.storage.cleaner import Cleaner
 from sprawl.storage.log_retention import RetentionLimits
+from sprawl.tables.lake_table import LakeTable
+from sprawl.tables.topic_table import Lake
 from sprawl.tiers.archiver import ArchiverDependencies
+from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.compacting import TierCompaction
 
 
@@ -35,6 +39,9 @@ coordinator_node = partial(CoordinatorNode, clock_in_doubt=lambda: False)
 produce_handlers = partial(ProduceHandlers, guard=None, settings_of=_nothing, check_schemas=_nothing)
 check_produce = partial(append.check_produce, settings_of=_nothing)
 topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
+lake = partial(Lake, confirm=without_history)
+lake_table = partial(LakeTable, confirm=without_history)
+tier_bucket = partial(TierBucket, confirm=without_history, trash_ms=lambda: 0)
 cleaner = partial(Cleaner, unwritten=_nothing)
 tier_compaction = partial(TierCompaction, unwritten=_nothing)
 archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing)

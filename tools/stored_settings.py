@@ -1,6 +1,7 @@
 """A contract for import-linter: only their owners read stored settings as text, or make the records that change them.
 
-A second parser will disagree with the first, and a second writer passes the gate of topics by.
+A second parser will disagree with the first, and a second writer passes the gate of topics by. In the same way,
+one module deletes objects, because a second one would not ask the bucket first.
 """
 
 from __future__ import annotations
@@ -25,6 +26,10 @@ _RULES: Final = {
         re.compile(r"setting_records\(\s*ConfigKind\.(TOPIC|BROKER_LOGGER)"),
         "writes settings past the gate: use admit or Notes",
     ),
+    "object_deleters": (
+        re.compile(r"\.delete_many\b|(store|backend|first|second)\.delete\b"),
+        "deletes objects without the bucket's confirmation: use delete_objects",
+    ),
 }
 
 
@@ -41,6 +46,7 @@ class SettingsHaveOwners(Contract):
     readers = fields.ListField(subfield=fields.StringField())
     record_makers = fields.ListField(subfield=fields.StringField())
     topic_writers = fields.ListField(subfield=fields.StringField())
+    object_deleters = fields.ListField(subfield=fields.StringField())
 
     def check(self, graph: Any, verbose: bool) -> ContractCheck:
         owners = {role: getattr(self, role) for role in _RULES}

@@ -20,7 +20,7 @@ from sprawl.metadata.cluster_state import CLUSTER_STATE, AfterRestore, StateItem
 from sprawl.metadata.features import INITIAL
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
-from sprawl.objects.errors import Corrupt, NotFound
+from sprawl.objects.errors import Corrupt
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.restored_groups import RestoredGroups, restore_groups
@@ -28,7 +28,7 @@ from sprawl.registry.state import highest_schema_id
 from sprawl.runtime import Runtime
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup
-from sprawl.tiers.backup_reading import Backup, read_backup
+from sprawl.tiers.backup_reading import Backup, newest_backed_cluster, read_backup
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.restorable import read_manifest, read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
@@ -59,10 +59,9 @@ class RestoreRequest:
 async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest) -> RestoreReport:
     """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
     _refuse_if_used(runtime, request.data_dir)
-    try:
-        etag = await marker_etag(store)
-    except NotFound:
-        raise ClusterRefusedError(f"{store.url} is no cluster's place. Check bucket and prefix", NOT_FOUND) from None
+    etag = await marker_etag(store)
+    if etag is None and not await newest_backed_cluster(store):
+        raise ClusterRefusedError(f"{store.url} is no cluster's place. Check bucket and prefix", NOT_FOUND)
     recovery_id, now_ms = new_recovery_id(runtime.token_bytes), runtime.clock.wall_ms()
     backup = _with_unused_ids(await read_backup(store, request.cluster_id), recovery_id)
     metadata = _metadata_of(backup.cluster) + ClusterRecovery(

@@ -9,6 +9,7 @@ from sprawl.admin.session import Session
 from sprawl.admin.tier_access import exit_code_of
 from sprawl.client.topic_client import Leader, error_code
 from sprawl.metadata.image import SCHEMAS_TOPIC
+from sprawl.objects.deletion import without_history
 from sprawl.objects.errors import StoreError
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.urls import BadUrl
@@ -78,7 +79,7 @@ async def write_table(
     try:
         await reader.open()
         store = await open_table_store(url, runtime, open_store_here)
-        lake = Lake(store, location(url), runtime)
+        lake = Lake(store, location(url), runtime, confirm=without_history)
         await lake.open(topic, reader.id)  # so that a wrong address ends the command
         converter = ConverterProcess(runtime)
         try:

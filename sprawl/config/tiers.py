@@ -49,6 +49,14 @@ class TierConfig:
     sprawl_tier_delete_grace_ms: int = setting(
         LONG, 60_000, "Time after which objects that the log no longer needs are deleted.", at_least(0)
     )
+    sprawl_tier_trash_ms: int = setting(
+        LONG,
+        86_400_000,
+        "A deleted segment stays in the bucket for as long as it had existed, up to this time, so that `tier undelete` "
+        "can bring its records back. 0: no trash.",
+        at_least(0),
+        dynamic=True,
+    )
     sprawl_tier_orphan_grace_ms: int = setting(
         LONG,
         3_600_000,

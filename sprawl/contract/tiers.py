@@ -52,6 +52,31 @@ class KeptObjects(Struct, frozen=True):
     bytes: int
 
 
+class TrashReason(StrEnum):
+    RETENTION = "retention"
+    REPLACED = "replaced"
+    """Compaction, a join, a repair or a second upload has put another segment in its place."""
+    CUT = "cut"
+    """The log has other records now, as after an unclean election."""
+    DISABLED = "tier disabled"
+    ORPHANED = "orphaned"
+
+
+class TrashedRecords(Struct, frozen=True):
+    """The segments of a partition that are in the trash for one reason. None: the manifests were missing."""
+
+    topic: str | None
+    topic_id: str
+    partition: int
+    reason: str
+    first_offset: int
+    last_offset: int | None
+    segments: int
+    bytes: int
+    first_expiry: str
+    last_expiry: str
+
+
 class BucketSummary(Struct, frozen=True):
     url: str
     cluster_id: str

@@ -33,6 +33,7 @@ from sprawl.diskless.tails import JournalTails, list_journals, seal, sweep
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits, JournalWriter, StoredObjects
 from sprawl.metadata.deleted_topics import find_kept, is_live_or_kept
 from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
+from sprawl.objects.deletion import ConfirmHistory
 from sprawl.objects.errors import ForeignBucket, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.partitions.manager import PartitionManager
@@ -135,12 +136,14 @@ class DisklessPartitions:
         delete_seconds: float,
         sweep_seconds: float,
         former: FormerJournals,
+        confirm: ConfirmHistory,
         others: JournalNames | None = None,
     ) -> None:
         """`delete_seconds`: time for which unneeded objects stay. `sweep_seconds`: time between two deletions of former
         journals, and the age at which these may be deleted. `others` returns journals that no partition names, and that
         are needed. It raises `StoreError`."""
         self._broker = broker
+        self._confirm = confirm
         self._runtime = runtime
         self._logs = logs
         self._store = store
@@ -224,7 +227,7 @@ class DisklessPartitions:
                 except (ApiError, OSError) as problem:
                     log_.warning("%s: its newest records stay in the journal for now: %s", log, problem)
             try:
-                await self.writer.trim(self._is_needed, self._delete_seconds)
+                await self.writer.trim(self._is_needed, self._confirm, self._delete_seconds)
                 await self._end_journal_of_deleted_topic()
             except (StoreError, BadJournalObject) as problem:
                 log_.warning("journal %s: old objects not deleted, retrying: %s", self.writer.journal, problem)
@@ -291,8 +294,8 @@ class DisklessPartitions:
                 if self._others is not None:
                     named |= await self._others()
                 named |= await self._former.kept(journals)
-                await self._former.check_owner()
-                deleted = await sweep(self._store, journals, named, owner_of, now_ms, grace_ms)
+                await self._confirm()
+                deleted = await sweep(self._store, journals, named, owner_of, now_ms, grace_ms, self._confirm)
                 if deleted:
                     log_.info("deleted %d objects of former journals", deleted)
             except ForeignBucket:

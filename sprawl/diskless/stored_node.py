@@ -47,6 +47,7 @@ from sprawl.diskless.tails import parts_of, seal
 from sprawl.diskless.writer import JOURNAL_POLICY, JournalLimits, JournalWriter
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC
 from sprawl.metadata.voters import NOBODY, keep, state_in
+from sprawl.objects.deletion import delete_objects, without_history
 from sprawl.objects.errors import (
     MALFORMED_JSON,
     ForeignBucket,
@@ -290,7 +291,7 @@ class StoredNode:
                     continue
                 former, number = self._files, self.writer.next_number
                 await self._store_copy(state)
-                await self.writer.trim(lambda stored, number=number: stored.end > number)  # type: ignore[misc]
+                await self.writer.trim(lambda stored, number=number: stored.end > number, self._read_own)  # type: ignore[misc]
                 await self._delete_copies(former)
             except (StoreError, OSError) as problem:
                 log_.warning("no new copy of the node's state stored, retrying: %s", problem)
@@ -308,7 +309,7 @@ class StoredNode:
             try:
                 await self._read_own()
             except TakenOver:
-                await self._store.delete(files)
+                await delete_objects(self._store, [files], without_history)  # no `current.json` has named it
                 raise
             info = await self._store.put(_CURRENT, current, if_match=self._etag)
         self._etag, self._files = info.etag, files
@@ -336,7 +337,8 @@ class StoredNode:
         """
         found = {each.key: each.modified_ms for each in (await self._store.list(_FILES)).objects}
         limit = found.get(self._files, 0) - _SURELY_OLDER_MS
-        await self._store.delete_many([key for key, time_ms in found.items() if key == former or time_ms < limit])
+        older = [key for key, time_ms in found.items() if key == former or time_ms < limit]
+        await delete_objects(self._store, older, self._read_own)
 
     def _pack(self, rows: Mapping[str, Any]) -> bytes:
         """Copies the files of the node's own logs. Runs in a thread, while the logs grow."""

@@ -34,6 +34,7 @@ from sprawl.diskless.objects import (
 )
 from sprawl.diskless.writer import first_number, raise_start
 from sprawl.metadata.image import BrokerImage, TopicIdPartition
+from sprawl.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreUnavailable
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
@@ -384,6 +385,7 @@ async def sweep(
     owner_of: Callable[[str], BrokerImage | None],
     now_ms: int,
     grace_ms: int,
+    confirm: ConfirmHistory,
 ) -> int:
     """Deletes journals that no partition needs any more, and returns the number of deleted objects.
 
@@ -396,14 +398,19 @@ async def sweep(
         if journal in named or now_ms - found.newest_ms < grace_ms:
             continue
         try:
-            deleted += await _sweep_journal(store, journal, found, owner_of(journal), now_ms)
+            deleted += await _sweep_journal(store, journal, found, owner_of(journal), now_ms, confirm)
         except (BadJournalObject, Corrupt) as problem:
             log.warning("journal %s: not deleted, because its end is not known: %s", journal, problem)
     return deleted
 
 
 async def _sweep_journal(
-    store: ObjectStore, journal: str, found: ListedJournal, owner: BrokerImage | None, now_ms: int
+    store: ObjectStore,
+    journal: str,
+    found: ListedJournal,
+    owner: BrokerImage | None,
+    now_ms: int,
+    confirm: ConfirmHistory,
 ) -> int:
     """Raises `StoreError`, `BadJournalObject`."""
     sealed = bool(found.seals) and found.seals[-1] >= await first_number(store, journal)
@@ -420,5 +427,5 @@ async def _sweep_journal(
             return 0  # nothing is left, or the owner has written more since the list was read
         await raise_start(store, journal, end)  # so that the seal of a node that slept counts for nothing
         rest = [key for key in rest if key != key_of(journal, end)]
-    await store.delete_many(rest)
+    await delete_objects(store, rest, confirm)
     return len(rest)

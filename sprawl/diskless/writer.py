@@ -30,6 +30,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.diskless.objects import JournalHeader, JournalPart, key_of, start_key
 from sprawl.diskless.sections import JournalSection
 from sprawl.objects.contract import Policy
+from sprawl.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.objects.errors import Corrupt, NotFound, PreconditionFailed, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Buffer, Runtime
@@ -398,7 +399,9 @@ class JournalWriter:
 
     # -- deleting them ------------------------------------------------------------------------------------------
 
-    async def trim(self, is_needed: Callable[[StoredObjects], bool], grace_seconds: float = 0.0) -> None:
+    async def trim(
+        self, is_needed: Callable[[StoredObjects], bool], confirm: ConfirmHistory, grace_seconds: float = 0.0
+    ) -> None:
         """Drops the first objects that are not needed, and deletes them after some time. Raises `StoreError`.
 
         The object `start` is raised before that. A node that would seal a deleted number finds it. The grace is for a
@@ -427,7 +430,8 @@ class JournalWriter:
             self._unneeded += ((now, each) for each in gone)
         while self._unneeded and now - self._unneeded[0][0] >= grace_seconds:
             each = self._unneeded[0][1]
-            await self._store.delete_many([key_of(self.journal, number) for number in range(each.first, each.end)])
+            keys = [key_of(self.journal, number) for number in range(each.first, each.end)]
+            await delete_objects(self._store, keys, confirm)
             self._unneeded.popleft()
 
 

@@ -22,9 +22,11 @@ if TYPE_CHECKING:
     from sprawl.metadata.settings import ClusterSettings
     from sprawl.node.listeners import Listeners
     from sprawl.objects.opening import OpenStore
+    from sprawl.objects.store import ObjectStore
     from sprawl.raft.quorum import MetadataQuorum
     from sprawl.reporting.fullness import UsedCapacity
     from sprawl.runtime import Runtime
+    from sprawl.storage.directory_stamps import DirectoryStamps
     from sprawl.storage.manager import LogManager
     from sprawl.wire.dispatch import Handler
     from sprawl.wire.peers import PeerConnections
@@ -57,7 +59,10 @@ class NodeParts:
     """Load of the nodes, from gossip."""
     used_capacity: UsedCapacity
     open_store: OpenStore | None
-    """Opens the object store of the cloud tier; None: by its URL."""
+    """Opens further object stores; None: by its URL."""
+    stamps: DirectoryStamps
+    tier_store: ObjectStore | None
+    """The open store of the cloud tier; None without a tier."""
     node_journals: JournalNames | None = None
     """Returns the journal that has this node's own logs, if it has no volume."""
     producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)

@@ -43,6 +43,7 @@ from sprawl.node.membership import Membership
 from sprawl.node.peer_addresses import call_absent_brokers, know_peers, meet_seeds
 from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
+from sprawl.node.stamps_feature import refuse_running_original, stale_directory
 from sprawl.raft.bootstrap import Bootstrap
 from sprawl.raft.last_contact import note_contacts
 from sprawl.raft.metadata_log import MetadataLog, metadata_topic_config
@@ -56,8 +57,9 @@ from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
 from sprawl.security.logins import LoginDelays
-from sprawl.security.peers import PeerIdentity
+from sprawl.security.peers import STRANGER, PeerIdentity
 from sprawl.security.scram import TokenPasswords
+from sprawl.storage.directory_stamps import DirectoryStamps
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.write_ahead import LAP_BYTES
 from sprawl.wire.dispatch import Dispatcher, Handler, Interceptor, RequestContext, answer_of
@@ -70,6 +72,7 @@ from sprawl_protocol.message import Request, Response
 if TYPE_CHECKING:
     from sprawl.diskless.stored_node import StoredNode
     from sprawl.objects.opening import OpenStore
+    from sprawl.objects.store import ObjectStore
     from sprawl.wire.certificates import Certificates
 
 log = logging.getLogger(__name__)
@@ -213,7 +216,21 @@ class BrokerNode:
         encryption: NodeEncryption | None = None
         if runtime.network.encrypts:
             encryption = NodeEncryption(lambda: self._listeners.tls_for_nodes, self._speaks_tls)
-        given_up = RecoveryGuard(me, runtime.clock, lambda: self._quorum, partial(self._stop_for_good, state))
+        stamps = DirectoryStamps(
+            runtime,
+            config.data_dir,
+            identity.directory_id,
+            lambda evidence: self._stop_for_good(state, me, stale_directory(evidence)),
+        )
+        self._undo.push_async_callback(stamps.close)
+        if stamps.witnessed or _has_same_bucket(state, config):  # or else a clone shares nothing with its original
+            stranger = PeerConnections(runtime, STRANGER, secret, lambda _: None, encryption)
+            try:
+                await refuse_running_original(stamps, stranger)
+            finally:
+                await stranger.close()
+        tier_store = await self._open_tier(stamps) if config.remote_log_storage_system_enable else None
+        given_up = RecoveryGuard(me, runtime.clock, lambda: self._quorum, partial(self._stop_for_good, state), stamps)
         node_logins = NodeLogins(
             me,
             secret,
@@ -234,6 +251,7 @@ class BrokerNode:
         self._routes.update({**logins.routes(), **early.routes()})
         self._undo.push_async_callback(self._listeners.close)
         await self._listeners.open()
+        stamps.running_at = self._listeners.address.host, self._listeners.address.port
         seeds = [Address(seed.host, seed.port) for seed in config.seeds]
         addresses = AddressBook(identity.node_id, [seed for seed in seeds if seed != self._listeners.address])
         peers = PeerConnections(runtime, me, secret, addresses.of, encryption, given_up)
@@ -285,6 +303,8 @@ class BrokerNode:
             lambda: {} if self.membership is None else self.membership.digests(),
             UsedCapacity(self._cpu_seconds, self._runtime.clock.monotonic),
             self._open_store,
+            stamps,
+            tier_store,
             None if stored is None else stored.journals,
             gossip_findings=lambda: [] if self.membership is None else list(self.membership.findings),
         )
@@ -351,7 +371,7 @@ class BrokerNode:
         if services.tiers.service is not None and not self._failure.done():
             await services.tiers.service.upload_before_stop()
         handing_over = [self._hand_over(services)] if self._config.controlled_shutdown_enable else []
-        await asyncio.gather(*handing_over, membership.stop())
+        await asyncio.gather(*handing_over, membership.stop(), services.witnesses.show_before_stop())
 
     async def _hand_over(self, services: Services) -> None:
         with suppress(TimeoutError):
@@ -393,6 +413,16 @@ class BrokerNode:
         stored, store = await restored_node(self._config, self._runtime, self._open_store)
         self._undo.push_async_callback(store.close)
         return stored
+
+    async def _open_tier(self, stamps: DirectoryStamps) -> ObjectStore:
+        """Asks the bucket about this directory before the node votes or leads. Raises `ConfigError`."""
+        from sprawl.tiers.fence import compare_stamp_at_start
+        from sprawl.tiers.service import open_tier
+
+        store = await open_tier(self._config, self._runtime, self._open_store)
+        self._undo.push_async_callback(store.close)
+        await compare_stamp_at_start(store, stamps)
+        return store
 
     async def _until_taken_over(self, stored: StoredNode, state: SmallState) -> str:
         from sprawl.diskless.stored_node import TakenOver
@@ -579,6 +609,10 @@ def _remember_settings(state: SmallState, config: BrokerConfig) -> None:
         settings["sprawl.durability"] = config.sprawl_durability.value
     if settings != state.get(SETTINGS_KEY, {}) and not config.sprawl_diskless_node:
         state[SETTINGS_KEY] = settings
+
+
+def _has_same_bucket(state: SmallState, config: BrokerConfig) -> bool:
+    return bool(config.sprawl_tier_url) and config.sprawl_tier_url == state.get(SETTINGS_KEY, {}).get("sprawl.tier.url")
 
 
 def power_failed(state: SmallState, runtime: Runtime) -> bool | None:

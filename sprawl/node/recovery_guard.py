@@ -4,6 +4,8 @@
     has a recovery that this one lacks     joins if that recovery kept it, and knew all its records; or else stops
     is of another recovery                 stops if only the other serves clients; if both or none do, the earlier stops
 
+The handshake also carries the stamps of the directories. An old copy stops, and other nodes do not connect to it.
+
 A node that stops changes nothing on its disk. A recovered node looks for other recoveries before it serves clients.
 """
 
@@ -12,17 +14,19 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Final
 
 import msgspec
 
+from sprawl.contract.stamps import DirectoryPast, DirectoryStamp
 from sprawl.controller.survivors import given_up_directories, went_on_without
 from sprawl.metadata.recoveries import ClusterRecovery, recoveries_of
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock
 from sprawl.security.peers import PeerIdentity, PeerRefused
+from sprawl.storage.directory_stamps import DirectoryStamps
 from sprawl.wire.client import ClientError
 from sprawl.wire.given_up import PeerGivenUp
 from sprawl.wire.peers import PeerConnections
@@ -42,6 +46,9 @@ _LOOKING_MS: Final = 7 * 86_400_000
 class RecoveryHistory(msgspec.Struct, frozen=True):
     recoveries: Sequence[ClusterRecovery] = ()
     serves: bool = False
+    past: DirectoryPast | None = None
+    """None from versions up to 0.5.0."""
+    witnessed: Mapping[str, DirectoryStamp] = {}
 
     @property
     def rank(self) -> tuple[bool, int, str]:
@@ -67,7 +74,9 @@ class RecoveryGuard:
         clock: Clock,
         quorum: Callable[[], MetadataQuorum | None],
         stop_for_good: Callable[[PeerIdentity, str], None],
+        stamps: DirectoryStamps,
     ) -> None:
+        self._stamps = stamps
         self._me = me
         self._clock = clock
         self._quorum = quorum
@@ -77,11 +86,15 @@ class RecoveryGuard:
 
     def _own(self) -> RecoveryHistory:
         quorum = self._quorum()
-        return RecoveryHistory(() if quorum is None else recoveries_of(quorum.image), self._serves)
+        return RecoveryHistory(
+            () if quorum is None else recoveries_of(quorum.image),
+            self._serves,
+            self._stamps.past,
+            self._stamps.witnessed,
+        )
 
     def history(self) -> bytes:
-        own = self._own()
-        return msgspec.json.encode(own) if own.recoveries else b""
+        return msgspec.json.encode(self._own())
 
     def check_client(self, peer: PeerIdentity) -> None:
         quorum = self._quorum()
@@ -101,6 +114,15 @@ class RecoveryGuard:
         if reason := given_up_by(peer.node_id) if gave_up_this_node else self._why_not_to_join(peer, missed):
             self._stop_for_good(peer, reason)
             raise PeerRefused(reason)
+        self._compare_stamps(peer, other)
+
+    def _compare_stamps(self, peer: PeerIdentity, other: RecoveryHistory) -> None:
+        """Raises `PeerRefused`."""
+        if not self._stamps.check(other.witnessed.get(self._me.directory_id), str(peer)):
+            raise PeerRefused("this node runs from an old copy of its data directory")
+        known = self._stamps.witnessed.get(peer.directory_id)
+        if known is not None and other.past is not None and not other.past.has(known):
+            raise PeerRefused(f"{peer} runs from an old copy of its data directory")
 
     def _refuse_rival(self, peer: PeerIdentity, own: RecoveryHistory, other: RecoveryHistory) -> PeerRefused:
         cause = (

@@ -33,6 +33,7 @@ from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.rights_feature import RightsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.sql_feature import SqlFeature
+from sprawl.node.stamps_feature import StampsFeature
 from sprawl.node.stops_feature import StopsFeature
 from sprawl.node.tables_feature import TablesFeature
 from sprawl.node.tiers_feature import TiersFeature
@@ -71,6 +72,7 @@ class Services(NodeParts):
             lambda: self.records.lifecycle.surely_active,
         )
         records = self.records = RecordsFeature(self, metadata, tiers, unwritten)
+        witnesses = self.witnesses = StampsFeature(self, metadata)
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
         network = self.network = NetworkFeature(self, metadata, records)
@@ -83,7 +85,7 @@ class Services(NodeParts):
         balancer = self.balancer = BalancerFeature(self, metadata, records, groups)
         registry = self.registry = RegistryFeature(self, metadata, tiers, records)
         validation = self.validation = ValidationFeature(self, metadata, registry)
-        tables = self.tables = TablesFeature(self, metadata, records, groups, registry, unwritten)
+        tables = self.tables = TablesFeature(self, metadata, tiers, records, groups, registry, unwritten)
         sql = self.sql = SqlFeature(self, registry, tables)
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
@@ -92,6 +94,7 @@ class Services(NodeParts):
         serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (
             *serving,
+            witnesses,
             deleted_topics,
             disks,
             network,

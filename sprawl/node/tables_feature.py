@@ -19,6 +19,7 @@ from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
+from sprawl.node.tiers_feature import TiersFeature
 from sprawl.objects.errors import StoreError
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
@@ -41,6 +42,7 @@ class TablesFeature(NodeFeature):
         self,
         node: NodeParts,
         metadata: MetadataFeature,
+        tiers: TiersFeature,
         records: RecordsFeature,
         groups: GroupsFeature,
         registry: RegistryFeature,
@@ -54,6 +56,7 @@ class TablesFeature(NodeFeature):
         self._begun = asyncio.Event()
         self._node, self._registry, self._unwritten, self._note = node, registry, unwritten, metadata.events.note
         self.cluster = NodeRequests(metadata.topic_dependencies, groups.service.topic, records.partitions)
+        self._tiers = tiers
         self._calls = metadata.calls
         self._calls.serve(COMMIT_TABLE, self._catch_up)
         self._changed = asyncio.Event()
@@ -122,6 +125,7 @@ class TablesFeature(NodeFeature):
             self._registry.record_schemas,
             self._note,
             lambda writer, topic: self._calls.ask_node(writer, COMMIT_TABLE, OneTopic(topic)),
+            self._tiers.confirm_history,
             node.open_store or open_table_store,
         )
         self._begun.set()

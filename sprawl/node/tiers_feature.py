@@ -40,7 +40,7 @@ class TiersFeature(NodeFeature):
         metadata.calls.serve(BACKUP, self._backup)
         self.service: TierService | None = None
         """None if this cluster has no tier."""
-        if not node.config.remote_log_storage_system_enable:
+        if node.tier_store is None:
             return
         from sprawl.tiers.service import TierService  # 2 MB, which other nodes do not need
 
@@ -48,6 +48,8 @@ class TiersFeature(NodeFeature):
             node.config,
             node.identity,
             node.runtime,
+            node.tier_store,
+            node.stamps,
             metadata.topic_dependencies,
             partitions,
             node.present,
@@ -61,6 +63,11 @@ class TiersFeature(NodeFeature):
     async def _backup(self, requester: Requester, _: NoQuery) -> NodeBackup | None:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
         return None if self.service is None else replace(self.service.backup, left_out=())
+
+    async def confirm_history(self) -> None:
+        """Implements `ConfirmHistory`. Without a tier, only other nodes can tell an old directory."""
+        if self.service is not None:
+            await self.service.fence.confirm()
 
     def segments(self, topic_id: UUID, partition: int) -> Sequence[Entry]:
         """Returns the segments of a partition in the tier, in order."""

@@ -206,11 +206,8 @@ async def _claim(store: ObjectStore, own: Marker) -> None:
     _refuse_other_recovery(store, found, own.recovery)
 
 
-async def check_owner(store: ObjectStore, cluster_id: str, recovery: str) -> None:
-    """Raises `ForeignBucket` if a restore or a recovery has taken the bucket from a running node, `StoreError`."""
-    found = await read_marker(store)
-    if found is None:
-        return
+def check_owner(store: ObjectStore, found: Marker, cluster_id: str, recovery: str) -> None:
+    """Raises `ForeignBucket` if a restore or a recovery has taken the bucket from a running node."""
     if found.cluster_id != cluster_id:
         raise ForeignBucket(
             f"{store.url} belongs to the cluster {found.cluster_id} now, this node is of {cluster_id}",

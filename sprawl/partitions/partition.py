@@ -55,6 +55,8 @@ class Partition:
         """Answers to fetches since then, and their bytes."""
         self.latest_producer = 0
         """Id of the connection that the latest request with a single batch came by. 0: none yet."""
+        self.trimmed_until = 0
+        """The highest offset of a DeleteRecords request to this replica."""
         self._clock = clock
         self.rejected = RejectedBatches()
         self.readers = ReaderNotes(clock.monotonic)
@@ -331,6 +333,7 @@ class Partition:
                 ErrorCode.OFFSET_OUT_OF_RANGE,
                 f"{self}: records can be deleted only up to the high watermark {high_watermark}, not up to {target}",
             )
+        self.trimmed_until = max(self.trimmed_until, target)
         if target > self.log.log_start_offset:
             self.log.start.advance(target)
             self.watchers.changed()

@@ -62,6 +62,10 @@ class PeerIdentity:
         return f"node {self.node_id}"
 
 
+STRANGER: Final = PeerIdentity(2**31 - 1, "", "")
+"""The identity of a process that has the secret, but is no node of the cluster."""
+
+
 class _Hello(Struct, versions="0", flexible="none"):
     node_id: int = field(int32, default=0)
     directory_id: str = field(string, default="")

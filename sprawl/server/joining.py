@@ -20,7 +20,7 @@ from sprawl.contract.nodes import RESERVE_NODE_IDS, WantedNodeIds
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.security.access import Principal
-from sprawl.security.peers import PeerIdentity
+from sprawl.security.peers import STRANGER
 from sprawl.server.data_directory import prepare, prepare_all, read_secret
 from sprawl.wire.certificates import Certificates
 from sprawl.wire.client import ClientError
@@ -28,12 +28,9 @@ from sprawl.wire.node_encryption import NodeEncryption
 from sprawl.wire.peers import PeerConnections, PeerRefusedError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import EnvelopeResponse
-from sprawl_protocol.primitives import INT32_MAX
 
 log = logging.getLogger(__name__)
 
-_NEWCOMER: Final = PeerIdentity(INT32_MAX, "", "")
-"""The identity of a machine that has neither node ids nor the cluster's id yet."""
 _PATIENCE: Final = 300.0
 """Seconds for which the seeds may be down, because machines that are set up together start in any order."""
 _PAUSE: Final = 1.0
@@ -80,7 +77,7 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes
 
 def newcomer_connections(config: BrokerConfig, runtime: Runtime, secret: bytes) -> PeerConnections:
     """Returns connections to nodes for a process that is no node itself. Raises `ConfigError`."""
-    return PeerConnections(runtime, _NEWCOMER, secret, lambda _: None, _encryption(config, runtime))
+    return PeerConnections(runtime, STRANGER, secret, lambda _: None, _encryption(config, runtime))
 
 
 async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: int) -> tuple[str, int]:
@@ -115,6 +112,6 @@ def _not_joined(config: BrokerConfig, reason: str) -> ConfigError:
     return ConfigError(
         "sprawl.seeds",
         ",".join(config.sprawl_seeds),
-        f"cannot join the cluster: {reason.replace(str(_NEWCOMER), 'this machine')}",
+        f"cannot join the cluster: {reason.replace(str(STRANGER), 'this machine')}",
         config.sources.get("sprawl.seeds", ""),
     )

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Container
 from typing import Final
 
+from sprawl.objects.deletion import without_history
 from sprawl.runtime import Runtime
 from sprawl.tables.table_store import TableStore, location
 from sprawl.tables.topic_table import TOPIC_ID, Lake
@@ -21,7 +22,7 @@ async def former_tables(
     """Returns the location of each such table by its name. `topic_ids`: of the topics that have a table now.
 
     Raises `StoreError`."""
-    lake = Lake(store, location(url), runtime)
+    lake = Lake(store, location(url), runtime, confirm=without_history)
     locations = {}
     async for name in table_names(store):
         table = lake.table(_ROOT + name)

@@ -19,6 +19,7 @@ from typing import Any, Final, TypeVar
 from uuid import UUID
 
 from sprawl.objects.contract import Content, ListedObject
+from sprawl.objects.deletion import ConfirmHistory, delete_objects
 from sprawl.objects.errors import NotFound, PreconditionFailed, StoreError
 from sprawl.runtime import Buffer, Runtime
 from sprawl.tables.conversion import DataFile
@@ -84,12 +85,20 @@ class TableChange:
 
 class LakeTable:
     def __init__(
-        self, store: TableStore, place: str, location: str, runtime: Runtime, known: KnownManifests | None = None
+        self,
+        store: TableStore,
+        place: str,
+        location: str,
+        runtime: Runtime,
+        known: KnownManifests | None = None,
+        *,
+        confirm: ConfirmHistory,
     ) -> None:
         """`place` is the table's directory in the store, `location` the same for readers. Objects of one table may
         share `known`."""
         self._store = store
         self._place = place
+        self._confirm = confirm
         self.location = location
         self._runtime = runtime
         self._newest: TableVersion | None = None
@@ -173,7 +182,7 @@ class LakeTable:
             async for stored in self._listed(f"{directory}/")
             if is_needless(stored)
         ]
-        await self._store.delete_many(gone)
+        await self.delete_files(gone)
         return len(gone)
 
     async def _used_names(self, version: TableVersion) -> set[str]:
@@ -195,12 +204,12 @@ class LakeTable:
 
     async def delete_files(self, keys: Sequence[str]) -> None:
         """Raises `StoreError`."""
-        await self._store.delete_many(keys)
+        await delete_objects(self._store, keys, self._confirm)
 
     async def delete(self) -> None:
         """Deletes the table with all its objects. Raises `StoreError`."""
         for directory in (_DELETED, "data", "metadata"):  # while there is metadata, the next attempt finds the table
-            await self._store.delete_many([stored.key async for stored in self._listed(f"{directory}/")])
+            await self.delete_files([stored.key async for stored in self._listed(f"{directory}/")])
 
     async def add(self, base: TableVersion, change: TableChange) -> TableVersion | None:
         """Returns the next version after `base`; None if another writer was quicker. Raises `StoreError`."""
@@ -278,7 +287,7 @@ class LakeTable:
         self._newest = version
         if version.number > _KEPT_VERSIONS:
             try:
-                await self._store.delete_many([self._version_key(version.number - _KEPT_VERSIONS)])
+                await self.delete_files([self._version_key(version.number - _KEPT_VERSIONS)])
             except StoreError as problem:
                 log.info("table at %s: an old version stays until the next cleanup: %s", self.location, problem)
         return True

@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.objects.deletion import ConfirmHistory
 from sprawl.objects.errors import StoreError
 from sprawl.runtime import Runtime
 from sprawl.runtime.pauses import set_within
@@ -68,6 +69,7 @@ class NodeTables:
         schemas: Callable[[], CompiledSchemas],
         note_event: Callable[[str, str, str], None],
         ask_node: Callable[[int, str], Awaitable[None]],
+        confirm: ConfirmHistory,
         open_store: Callable[[str, Runtime], Awaitable[TableStore]] = open_table_store,
     ) -> None:
         self._config = config
@@ -76,6 +78,7 @@ class NodeTables:
         self._schemas = schemas
         self._note_event = note_event
         self._ask_node = ask_node
+        self._confirm = confirm
         self._open_store = open_store
         self._opening = asyncio.Lock()
         self._converter = ConverterProcess(runtime)
@@ -159,7 +162,8 @@ class NodeTables:
         async with self._opening:
             if self._lake is None:
                 for_readers = location(self.url)
-                self._lake = Lake(await self._open_store(self.url, self._runtime), for_readers, self._runtime)
+                store = await self._open_store(self.url, self._runtime)
+                self._lake = Lake(store, for_readers, self._runtime, confirm=self._confirm)
             return self._lake
 
     async def table(self, topic: str) -> TopicTable | None:

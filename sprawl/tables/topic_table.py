@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Final
 from uuid import UUID
 
+from sprawl.objects.deletion import ConfirmHistory
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import data_files
 from sprawl.tables.lake_table import KnownManifests, LakeTable, TableChange
@@ -103,9 +104,10 @@ class TopicTable:
 class Lake:
     """The place of all tables."""
 
-    def __init__(self, store: TableStore, location: str, runtime: Runtime) -> None:
+    def __init__(self, store: TableStore, location: str, runtime: Runtime, *, confirm: ConfirmHistory) -> None:
         """`location` is the store as readers of tables know it."""
         self.store = store
+        self._confirm = confirm
         self._location = location
         self._runtime = runtime
         self._known: Callable[[str], KnownManifests] = lru_cache(_REMEMBERED)(lambda _: {})
@@ -132,7 +134,9 @@ class Lake:
                 await table.delete()
 
     def table(self, place: str) -> LakeTable:
-        return LakeTable(self.store, place, f"{self._location}/{place}", self._runtime, self._known(place))
+        return LakeTable(
+            self.store, place, f"{self._location}/{place}", self._runtime, self._known(place), confirm=self._confirm
+        )
 
     def _places(self, topic: str, topic_id: str) -> list[TopicTable]:
         """Returns the places where the table of a topic may be."""

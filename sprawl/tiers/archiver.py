@@ -7,8 +7,8 @@ local retention waits for it. The steps of a round:
    a failure, so that all that this one wrote is known. If an unclean election made the log diverge from the tier, cut
    the tier's part, if the topic allows such elections. Otherwise change nothing until an operator has decided.
 2. If the log begins in the tier, move its start to the tier's start.
-3. Begin to delete segments that are past retention or below the log's start, and unfinished uploads. Delete their
-   objects after the grace time, then end their records.
+3. Begin to delete segments that are past retention or below the log's start, and unfinished uploads. Move their
+   objects to the trash after the grace time, then end their records.
 4. Upload closed segments that are ripe (`is_ripe`) and below the last stable offset, because their transactions are
    decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
    Upload the beginning of the active segment, too, before the backup gets too old (`backup_age.py`). The segment stays
@@ -29,6 +29,7 @@ from functools import partial
 from typing import Any, Final
 
 from sprawl.config.topics import TopicConfig
+from sprawl.contract.tiers import TrashReason
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
@@ -51,6 +52,7 @@ from sprawl.tiers.ordered_uploads import OrderedUploads, Turn
 from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segment_repair import TierSegmentRepair
 from sprawl.tiers.segments import TierSegment, object_name
+from sprawl.tiers.trash_keeper import must_be_erased
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -157,6 +159,7 @@ class Archiver:
             or self._dependencies.repair.due(self._key)
             or self._dependencies.compaction.due(partition, catalog)
             or self._may_join()
+            or self._has_unnoted_trim
             or any(self._is_deletable(entry) or self._is_due(entry, now_ms) for entry in catalog.unfinished)
         )
 
@@ -301,7 +304,15 @@ class Archiver:
             and self._clock.monotonic() >= self._next_deletion
         )
 
+    @property
+    def _has_unnoted_trim(self) -> bool:
+        """The catalog notes the trims of uploaded records, because these skip the trash."""
+        tail = self._catalog.tail
+        return tail.log_start < min(self.partition.trimmed_until, tail.tiered)
+
     async def _trim(self, epoch: int) -> None:
+        if self._has_unnoted_trim:
+            await self._write(epoch, RecordKind.START, offset=self.partition.trimmed_until)
         catalog = self._catalog
         for entry in [*itertools.takewhile(self._is_deletable, catalog.chain), *catalog.unfinished]:
             if self._is_deletable(entry):
@@ -324,9 +335,26 @@ class Archiver:
         referenced = await self._bucket.references.of(self._key, [entry.segment.id for entry in due])
         for entry in due:
             if entry.segment.id not in referenced:
-                await self._bucket.delete_segment(object_name(*self._key, entry.segment))
+                await self._remove(entry)
                 await self._write(epoch, RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
                 self._bucket.counters.deleted_segments += 1
+
+    async def _remove(self, entry: Entry) -> None:
+        name = object_name(*self._key, entry.segment)
+        if must_be_erased(self.partition.config, self._catalog, entry.end_offset):
+            await self._bucket.erase_segment(name)
+        else:
+            await self._bucket.discard_segment(name, self._reason_for(entry))
+
+    def _reason_for(self, entry: Entry) -> TrashReason:
+        if self._is_given_up:
+            return TrashReason.DISABLED
+        if entry.end_offset <= self.partition.log.log_start_offset:
+            return TrashReason.RETENTION
+        here = self.partition.log
+        start = max(entry.segment.base_offset, here.log_start_offset)
+        split = divergence(entry.segment.epochs, entry.end_offset, here.epochs.entries, start, here.log_end_offset)
+        return TrashReason.REPLACED if split is None else TrashReason.CUT
 
     # -- uploading ------------------------------------------------------------------------------------------
 

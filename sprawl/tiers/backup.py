@@ -31,6 +31,8 @@ from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.tiers.segments import TierSegment
 
 BACKUP: Final = "backup/"
+BEFORE_RECOVERY: Final = "before-"
+"""Begins the cluster id under which a recovery keeps the former backup."""
 FORMAT: Final = 1
 CLUSTER: Final = "cluster"
 TIER: Final = "tier-"

@@ -21,6 +21,7 @@ from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all
 from sprawl.tiers.backup import (
     BACKUP,
+    BEFORE_RECOVERY,
     CLUSTER,
     GROUPS,
     NODE,
@@ -114,9 +115,9 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     Raises `BadBackup`, `NoBackup` among them; `StoreError`."""
     if not cluster_id:
         marker = await read_marker(store)
-        if marker is None:
-            raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
-        cluster_id = marker.cluster_id
+        cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
+    if not cluster_id:
+        raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
     names = await _names(store, cluster_id)
     if CLUSTER not in names:
         raise NoBackup(
@@ -159,6 +160,27 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     if SCHEMAS in sections:
         return _with_schemas(backup, body_of(sections[SCHEMAS], SchemasBody.from_json), names[SCHEMAS])
     return backup
+
+
+async def backed_cluster(store: ObjectStore, cluster_id: str) -> ClusterBody | None:
+    """Returns None if the section is missing or unreadable. Raises `StoreError`."""
+    try:
+        return body_of(await _section(store, cluster_id, CLUSTER), ClusterBody.from_json)
+    except BadBackup:
+        return None
+
+
+async def newest_backed_cluster(store: ObjectStore) -> str:
+    """Returns the id of the cluster that owns a bucket without a marker; empty if the bucket has no backup.
+
+    Producer ids tell the order, whatever the clocks say, because each restore skips millions. Raises `StoreError`."""
+    next_producer_ids: dict[str, int] = {}
+    async for listed in list_all(store, BACKUP):
+        cluster_id = listed.key.split("/")[1]
+        if listed.key == section_key(cluster_id, CLUSTER) and not cluster_id.startswith(BEFORE_RECOVERY):
+            cluster = await backed_cluster(store, cluster_id)
+            next_producer_ids[cluster_id] = -1 if cluster is None else cluster.next_producer_id
+    return max(next_producer_ids, key=next_producer_ids.__getitem__, default="")
 
 
 def _with_schemas(backup: Backup, schemas: SchemasBody, stored_ms: int) -> Backup:

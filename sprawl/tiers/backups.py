@@ -250,7 +250,7 @@ class Backups:
     async def _round(self, *, topics_only: bool) -> None:
         image, began = self._quorum.image, self._runtime.clock.monotonic()
         try:
-            await self._bucket.former.check_owner()
+            await self._bucket.confirm()
             there = await self._look_what_is_there()
             try:
                 await self._write_schemas()
@@ -292,6 +292,7 @@ class Backups:
             return
         try:
             async with asyncio.timeout(_SCHEMAS_NOW_SECONDS):
+                await self._bucket.confirm()
                 await self._write_schemas()
         except (StoreError, BadBackup, TimeoutError) as problem:
             self._schemas_are_quick = False

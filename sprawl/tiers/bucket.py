@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
+from sprawl.contract.tiers import TrashReason
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.objects.deletion import ConfirmHistory
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences
@@ -12,8 +15,9 @@ from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.records import RecordKind, TierRecord
-from sprawl.tiers.segments import LOG, MANIFEST
+from sprawl.tiers.segments import LOG
 from sprawl.tiers.topic import TierTopic
+from sprawl.tiers.trash import SegmentTrash
 
 
 class TierBucket:
@@ -28,7 +32,11 @@ class TierBucket:
         counters: TierCounters,
         delete_grace_ms: int,
         former: FormerObjects,
+        confirm: ConfirmHistory,
+        trash_ms: Callable[[], int],
     ) -> None:
+        self.confirm = confirm
+        self.trash = SegmentTrash(store, runtime, confirm, node_id, trash_ms)
         self.former = former
         self.cluster_id = cluster_id
         self.node_id = node_id
@@ -45,12 +53,22 @@ class TierBucket:
         """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
 
-    async def delete_segment(self, name: str) -> None:
-        """Deletes both objects, and unfinished uploads of them. Leaves objects that are kept of a former cluster.
+    async def discard_segment(self, name: str, reason: TrashReason) -> None:
+        """Moves a segment to the trash. Raises `StoreError`."""
+        if await self._give_up(name):
+            await self.trash.discard(name, reason)
+
+    async def erase_segment(self, name: str) -> None:
+        """Deletes a segment for good, because a user has ordered that. Raises `StoreError`."""
+        if await self._give_up(name):
+            await self.trash.erase(name)
+
+    async def _give_up(self, name: str) -> bool:
+        """Aborts unfinished uploads of a segment. Returns False for a segment that is kept of a former cluster.
 
         `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
         """
         if await self.former.kept([name.rpartition("-")[2]]):
-            return
+            return False
         await self.store.abort_uploads(name + LOG)
-        await self.store.delete_many([name + MANIFEST, name + LOG])
+        return True

@@ -2,7 +2,7 @@
 
 In: the metadata image, the catalogs. Out: deletions. Also runs the cleanup of orphaned objects, once in a grace time.
 The leader of a partition of `__sprawl_tier` deletes the segments that this partition names. A topic must be missing for
-the whole grace time, which begins when it can no longer be undeleted.
+the whole grace time, which begins when it can no longer be undeleted. So its segments skip the trash.
 
     topic gone > grace > DELETE_STARTED of each segment > delete grace > objects > DELETE_FINISHED > forgotten
 """
@@ -22,7 +22,8 @@ from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.orphaned_objects import OrphanedObjects
 from sprawl.tiers.records import TOPIC_IS_GONE, RecordKind
-from sprawl.tiers.segments import object_name
+from sprawl.tiers.segments import object_name, partition_prefix
+from sprawl.tiers.trash import trashed_names
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
 
@@ -86,11 +87,13 @@ class DeletedTopics:
         now_ms = self._clock.expiry_ms()
         entries = self._catalogs[key].entries
         referenced = await self._bucket.references.of(key, [entry.segment.id for entry in entries])
+        for name in await trashed_names(self._bucket.store, partition_prefix(*key)):
+            await self._bucket.erase_segment(name)
         for entry in entries:
             if entry.state is not SegmentState.DELETE_STARTED:
                 await self._write(key, RecordKind.DELETE_STARTED, entry.segment.id)
             elif now_ms - entry.since_ms >= self._bucket.delete_grace_ms and entry.segment.id not in referenced:
-                await self._bucket.delete_segment(object_name(*key, entry.segment))
+                await self._bucket.erase_segment(object_name(*key, entry.segment))
                 await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
                 self._bucket.counters.deleted_segments += 1
         if not entries:

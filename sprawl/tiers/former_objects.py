@@ -24,9 +24,10 @@ from sprawl.contract.tiers import KeptObjects
 from sprawl.diskless import objects as journals
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
-from sprawl.objects.probe import Marker, check_owner
+from sprawl.objects.probe import Marker
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers import segments
+from sprawl.tiers.backup import BEFORE_RECOVERY
 
 log = logging.getLogger(__name__)
 
@@ -40,7 +41,7 @@ IsUsed = Callable[[UUID, int, str], bool]
 
 def former_backup(recovery_id: str) -> str:
     """Returns the cluster id under which a recovery keeps the former cluster's backup."""
-    return f"before-{recovery_id}"
+    return BEFORE_RECOVERY + recovery_id
 
 
 async def note_inherited(store: ObjectStore, recovery_id: str, ids: Iterable[str]) -> None:
@@ -54,11 +55,10 @@ async def release(store: ObjectStore, recovery_id: str) -> None:
 
 
 class FormerObjects:
-    def __init__(self, store: ObjectStore, first: ObjectStore, cluster_id: str, recovery_id: Callable[[], str]) -> None:
+    def __init__(self, store: ObjectStore, first: ObjectStore, recovery_id: Callable[[], str]) -> None:
         """`first`: the store of the first region. `recovery_id` returns that of the last recovery, or an empty one."""
         self.store = store
         self._first = first
-        self._cluster_id = cluster_id
         self._recovery_id = recovery_id
         self._inherited: dict[str, frozenset[str]] = {}
         self._released = {""}
@@ -69,14 +69,10 @@ class FormerObjects:
     @classmethod
     def of_owner(cls, store: ObjectStore, marker: Marker) -> FormerObjects:
         """For a command, which has only the bucket."""
-        return cls(store, store, marker.cluster_id, lambda: marker.recovery)
+        return cls(store, store, lambda: marker.recovery)
 
     def recovery_id(self) -> str:
         return self._recovery_id()
-
-    async def check_owner(self) -> None:
-        """Call it before a sweep, which would take all objects of a successor for orphans. Raises `ForeignBucket`."""
-        await check_owner(self.store, self._cluster_id, self.recovery_id())
 
     async def kept(self, ids: Collection[str]) -> frozenset[str]:
         """Returns the ids of those segments and journals that must stay. Raises `StoreError`."""

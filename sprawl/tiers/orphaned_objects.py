@@ -1,11 +1,11 @@
-"""Deletes objects that no record of the tier names.
+"""Moves objects that no record of the tier names to the trash.
 
 In: a bucket's lists, the catalogs. Out: deletions. The leader of a partition of `__sprawl_tier` checks the objects
 whose records belong in that partition. An object must be older than the grace time, this node must have read all
 records after it was listed, and the backup in the bucket must not name it. Objects of a former cluster stay
 (`former_objects.py`).
 
-    object unknown    > grace > deleted: an upload that outlived its leader, a delete that the store did not do
+    object unknown    > grace > trash: an upload that outlived its leader, a delete that the store did not do
     upload unfinished > grace > aborted
 """
 
@@ -15,10 +15,14 @@ import logging
 from asyncio.tasks import sleep
 from uuid import UUID
 
+from sprawl.contract.tiers import TrashReason
+from sprawl.objects.deletion import delete_objects
 from sprawl.objects.probe import TRIALS
+from sprawl.runtime.turns import in_turns
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
-from sprawl.tiers.segments import ROOT, parse_object_name
+from sprawl.tiers.segments import LOG, ROOT, parse_object_name
+from sprawl.tiers.trash import trashed_names
 
 log = logging.getLogger(__name__)
 
@@ -33,13 +37,14 @@ class OrphanedObjects:
     async def clean_up(self) -> None:
         """Raises `StoreError`, `ApiError`."""
         after: str | None = None
+        trashed = {name + LOG async for name in in_turns(await trashed_names(self._store))}
         while True:
             page = await self._store.list(ROOT, after=after)
             listed = self._clock.monotonic()
             limit = self._clock.expiry_ms() - self._grace_ms
             old = [each for each in page.objects if each.modified_ms < limit and self._is_unknown(each.key)]
             kept = set(await self._bucket.former.kept_of(old))
-            if orphans := [each.key for each in old if each not in kept]:
+            if orphans := [each.key for each in old if each not in kept and each.key not in trashed]:
                 await self._delete_unknown(orphans, listed)
             if page.after is None:
                 break
@@ -49,7 +54,7 @@ class OrphanedObjects:
                 await self._store.abort_upload(upload)
         trials = [each.key for each in (await self._store.list(TRIALS)).objects if each.modified_ms < limit]
         if trials:  # left by nodes that died while they probed the store
-            await self._store.delete_many(trials)
+            await delete_objects(self._store, trials, self._bucket.confirm)
 
     async def _delete_unknown(self, keys: list[str], listed: float) -> None:
         """Waits first until this node has read every record that existed when the objects were listed."""
@@ -64,9 +69,10 @@ class OrphanedObjects:
             if not await self._bucket.references.of((topic_id, partition), [segment_id]):
                 deletable.append(key)
         if deletable:
-            await self._bucket.former.check_owner()
+            await self._bucket.confirm()
             log.warning("deleting %d orphaned objects in %s: %s, ...", len(deletable), self._store.url, deletable[0])
-            await self._store.delete_many(deletable)
+            for name in dict.fromkeys(key.rpartition(".")[0] for key in deletable):
+                await self._bucket.trash.discard(name, TrashReason.ORPHANED)
             self._bucket.counters.orphans_deleted += len(deletable)
 
     def _is_unknown(self, key: str) -> bool:

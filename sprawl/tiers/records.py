@@ -40,7 +40,7 @@ class RecordKind(Enum):
     """A former leader writes no more to its `section`, which ends before the journal's object `offset`. This takes
     effect after the next leader's claim, too."""
     START = "start"
-    """The log of a diskless partition begins at `offset`: DeleteRecords removed earlier records."""
+    """The log begins at `offset`: DeleteRecords removed earlier records."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from uuid import UUID
 from sprawl.diskless.objects import journal_in, start_key
 from sprawl.diskless.tails import LeftRecords, list_journals
 from sprawl.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
-from sprawl.objects.errors import PreconditionFailed
+from sprawl.objects.errors import NotFound, PreconditionFailed
 from sprawl.objects.probe import MARKER, Marker, read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import (
@@ -40,10 +40,13 @@ from sprawl.tiers.restore import OFFSETS_TOPIC, RestorePlan
 from sprawl.tiers.topic import home_of
 
 
-async def marker_etag(store: ObjectStore) -> str:
-    """Returns the etag of the marker that names the present cluster. Raises `StoreError`."""
+async def marker_etag(store: ObjectStore) -> str | None:
+    """Returns the etag of the marker that names the present cluster; None if it is gone. Raises `StoreError`."""
     await store.list(limit=1)  # S3 gives a reason if it refuses a list, but none if it refuses a lookup
-    return (await store.head(MARKER)).etag
+    try:
+        return (await store.head(MARKER)).etag
+    except NotFound:
+        return None
 
 
 async def _lineage(store: ObjectStore, plan: RestorePlan) -> tuple[str, ...]:
@@ -60,7 +63,7 @@ async def adopt(
     node_id: int,
     groups: Mapping[int, Sequence[tuple[bytes, bytes]]],
     *,
-    etag: str,
+    etag: str | None,
     recovery_id: str,
     now_ms: int,
 ) -> None:
@@ -70,7 +73,9 @@ async def adopt(
         await store.put(section_key(cluster_id, section.name), section.pack())
     former = await _lineage(store, plan)
     try:
-        await store.put(MARKER, Marker(cluster_id, now_ms, former, recovery_id).pack(), if_match=etag)
+        await store.put(
+            MARKER, Marker(cluster_id, now_ms, former, recovery_id).pack(), if_absent=etag is None, if_match=etag
+        )
     except PreconditionFailed:
         raise BadBackup(
             f"{MARKER} in {store.url} was changed by another restore at the same time. Check that cluster first"

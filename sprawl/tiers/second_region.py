@@ -23,6 +23,7 @@ from sprawl.tiers.backups import Backups
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
+from sprawl.tiers.fence import BucketFence
 from sprawl.tiers.mirror import Behind, Mirror
 from sprawl.tiers.mirroring import Mirroring
 from sprawl.tiers.orphaned_objects import OrphanedObjects
@@ -47,10 +48,17 @@ class SecondRegion:
         self._mirror = Mirror(catalogs)
         self._second: ObjectStore | None = None
 
-    def open(self, first: ObjectStore, second: TierBucket, backups: Callable[[TierBucket, Mirror], Backups]) -> None:
+    def open(
+        self,
+        first: ObjectStore,
+        second: TierBucket,
+        fence: BucketFence,
+        backups: Callable[[TierBucket, Mirror], Backups],
+    ) -> None:
         """Call it before `run`. Raises `ConfigError` if both stores are the same."""
         config = self._config
         self._first, self._second, self._cluster_id = first, second.store, second.cluster_id
+        self._fence = fence
         self._recovery_id = second.former.recovery_id
         if first.url == second.store.url:
             raise ConfigError(
@@ -88,15 +96,18 @@ class SecondRegion:
         while True:
             try:
                 own = await read_marker(self._first)
+                former = () if own is None else own.former
+                await self._fence.before_claim(former)
                 await probe(
                     self._second,
                     self._cluster_id,
                     now_ms=self._runtime.clock.wall_ms(),
                     trial=self._runtime.token_bytes(8).hex(),
-                    former=() if own is None else own.former,
+                    former=former,
                     recovery=self._recovery_id(),
                 )
                 await refuse_same_place(self._first, self._second, self._runtime.token_bytes(8).hex())
+                await self._fence.confirm()
                 self.usable = True
                 return
             except StoreError as problem:

@@ -35,6 +35,7 @@ from sprawl.partitions.manager import PartitionManager
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings
+from sprawl.storage.directory_stamps import DirectoryStamps
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager
 from sprawl.tiers.archiver import ArchiverDependencies, Archivers, divergence
@@ -47,6 +48,7 @@ from sprawl.tiers.compacting import TierCompaction
 from sprawl.tiers.condensing import Condensing
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.deleted_topics import DeletedTopics
+from sprawl.tiers.fence import BucketFence
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.hot_segments import HotSegmentCache, HotSegments
@@ -58,6 +60,7 @@ from sprawl.tiers.second_region import SecondRegion
 from sprawl.tiers.segment_repair import DamagedSegments, NoteEvent, TierSegmentRepair
 from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.topic import TierTopic
+from sprawl.tiers.trash_keeper import TrashKeeper
 from sprawl.tiers.uploads import Uploads
 
 log = logging.getLogger(__name__)
@@ -72,12 +75,30 @@ _PLACED_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
 
 
+async def open_tier(config: BrokerConfig, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
+    """Opens the first region's store, and sends no request. `opened` replaces `open_store`. Raises `ConfigError`."""
+    if config.sprawl_tier_url:
+        return await _opened("sprawl.tier.url", config.sprawl_tier_url, runtime, opened)
+    if config.seeds:
+        raise ConfigError("sprawl.tier.url", "", "use a URL that all nodes of the cluster can reach.")
+    return ObjectStore(Directory(f"{config.data_dir}/tier", runtime), runtime)
+
+
+async def _opened(setting: str, url: str, runtime: Runtime, opened: OpenStore | None) -> ObjectStore:
+    try:
+        return await (opened or open_store)(url, runtime)
+    except (BadUrl, StoreError) as problem:
+        raise ConfigError(setting, url, str(problem)) from problem
+
+
 class TierService:
     def __init__(
         self,
         config: BrokerConfig,
         identity: Identity,
         runtime: Runtime,
+        store: ObjectStore,
+        stamps: DirectoryStamps,
         dependencies: TopicDependencies,
         partitions: Callable[[], PartitionManager],
         present: Callable[[], BrokerConfig],
@@ -105,7 +126,10 @@ class TierService:
         self._owned_partitions = OwnedPartitions(quorum, self._topic, self.catalogs, runtime.clock)
         self._contents = Catalogued(self.catalogs)
         self._readers = Readers()
-        self._store: ObjectStore | None = None
+        self._store = store
+        self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
+        self.fence = BucketFence(store, quorum, self._stamps, runtime.clock)
+        self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
         self._hot_segment_cache: HotSegmentCache | None = None
@@ -138,12 +162,7 @@ class TierService:
         """Call it before partitions open. Sends no request to the store yet. Raises `ConfigError`, `OSError`.
 
         `opened` opens the store in place of `open_store`."""
-        opened = opened or open_store
         config, runtime = self._config, self._runtime
-        url = config.sprawl_tier_url
-        if not url and config.seeds:
-            raise ConfigError("sprawl.tier.url", "", "use a URL that all nodes of the cluster can reach.")
-        self._store = await self._opened("sprawl.tier.url", url, opened) if url else self._own_directory()
         self._cache = ChunkCache(runtime, f"{config.data_dir}/tier-cache", config.sprawl_tier_cache_bytes)
         await self._cache.start()
         self._fetching = TierFetching(self._store, self._cache, runtime, self.counters, self._found_damaged)
@@ -152,8 +171,10 @@ class TierService:
             hot_segments, self._fetching, self._cache, runtime.clock.monotonic, self.counters
         )
         if self.second_region is not None:
-            second = await self._opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, opened)
-            self.second_region.open(self._store, self._bucket(second, self.second_region.counters), self._backups)
+            second = await _opened("sprawl.tier.replica.url", config.sprawl_tier_replica_url, runtime, opened)
+            fence = BucketFence(second, self._quorum, self._stamps, runtime.clock)
+            bucket = self._bucket(second, self.second_region.counters, fence, lambda: 0)  # the first has the trash
+            self.second_region.open(self._store, bucket, fence, self._backups)
         self._quorum.subscribe(lambda before, after: self._topic.image_changed())
         self._started = runtime.clock.monotonic()
 
@@ -166,7 +187,6 @@ class TierService:
         self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: PartitionManager, others: JournalNames | None
     ) -> None:
         """Call it after `start`, when the broker is registered. `others`: see `DisklessPartitions`."""
-        assert self._store is not None, "started"
         config = self._config
         catalog = JournalCatalog(
             self._identity.node_id, self._topic, self.catalogs, self._runtime, self.cold, self._probed_store
@@ -189,12 +209,12 @@ class TierService:
             config.sprawl_tier_delete_grace_ms / 1000,
             config.sprawl_tier_orphan_grace_ms / 1000,
             self._former_in(self._store),
+            self.fence.confirm,
             others,
         )
 
     def store_use(self) -> StoreUse:
         """Returns what this node's records wait for, and its requests to the store in a month at the present rate."""
-        assert self._store is not None, "started"
         writer = None if self.diskless is None else self.diskless.writer
         share = _MONTH / max(self._runtime.clock.monotonic() - self._started, 1.0)
         return StoreUse(
@@ -259,8 +279,11 @@ class TierService:
 
     async def _work(self) -> None:
         """Returns if the bucket has become another cluster's."""
-        assert self._store is not None, "started"
-        config, bucket = self._config, self._bucket(self._store, self.counters)
+        config = self._config
+        bucket = self._bucket(self._store, self.counters, self.fence, lambda: self._present().sprawl_tier_trash_ms)
+        self._trash_keeper = TrashKeeper(
+            bucket, lambda: self._quorum.image, self._partitions, config.sprawl_tier_orphan_grace_ms / 1000
+        )
         deleted_topics = DeletedTopics(bucket, lambda: self._quorum.image, config.sprawl_tier_orphan_grace_ms)
         interval_ms, rate = config.sprawl_tier_verify_interval_ms, config.sprawl_tier_verify_bytes_per_second
         self._first_backups = self._backups(bucket, self._contents, self._ages)
@@ -269,6 +292,7 @@ class TierService:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._uploading.run())
                 tasks.create_task(deleted_topics.run())
+                tasks.create_task(self._trash_keeper.run())
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 for former in self.former.values():
@@ -283,7 +307,7 @@ class TierService:
                     tasks.create_task(self.second_region.run())
         except* ForeignBucket as lost:
             self._probed_store.clear()
-            self._first_backups = self._uploading = None
+            self._first_backups = self._uploading = self._trash_keeper = None
             log.error("cloud tier: uploads and deletions stopped: %s", lost.exceptions[0])
 
     async def back_up_schemas(self) -> None:
@@ -301,6 +325,7 @@ class TierService:
             async with asyncio.timeout(_LAST_BACKUP_SECONDS):
                 await self._ages.look()
                 backups.renew_own_section()
+                self.fence.stamp_soon()
                 await backups.round()
         except (TimeoutError, ForeignBucket) as problem:
             log.warning("stopping without a last backup of metadata and offsets: %r", problem)
@@ -310,27 +335,16 @@ class TierService:
             await self._fetching.stop()
         if self.second_region is not None:
             await self.second_region.close()
-        if self._store is not None:
-            await self._store.close()
-
-    async def _opened(self, setting: str, url: str, opened: OpenStore) -> ObjectStore:
-        try:
-            return await opened(url, self._runtime)
-        except (BadUrl, StoreError) as problem:
-            raise ConfigError(setting, url, str(problem)) from problem
-
-    def _own_directory(self) -> ObjectStore:
-        return ObjectStore(Directory(f"{self._config.data_dir}/tier", self._runtime), self._runtime)
 
     async def _probed(self) -> None:
         """Returns when the store is usable. Until then nothing is uploaded, and nothing leaves the disk."""
-        assert self._store is not None, "started"
         while True:
             trial = self._runtime.token_bytes(8).hex()
             now_ms = self._runtime.clock.wall_ms()
             image = self._quorum.image
             former = tuple(id_ for each in reversed(recoveries_of(image)) for id_ in (each.id, *each.replaced))
             try:
+                await self.fence.before_claim()
                 await probe(
                     self._store,
                     self._identity.cluster_id,
@@ -339,6 +353,7 @@ class TierService:
                     former=former[1:],
                     recovery=last_recovery_id(image),
                 )
+                await self.fence.confirm()
                 self._probed_store.set()
                 return
             except StoreError as problem:
@@ -350,7 +365,9 @@ class TierService:
         interval = self._config.log_retention_check_interval_ms / 1000
         return Condensing(self._owned_partitions, self._topic, self.catalogs, self._records(), self._runtime, interval)
 
-    def _bucket(self, store: ObjectStore, counters: TierCounters) -> TierBucket:
+    def _bucket(
+        self, store: ObjectStore, counters: TierCounters, fence: BucketFence, trash_ms: Callable[[], int]
+    ) -> TierBucket:
         me, grace_ms = self._identity, self._config.sprawl_tier_delete_grace_ms
         return TierBucket(
             me.cluster_id,
@@ -362,13 +379,12 @@ class TierService:
             counters,
             grace_ms,
             self._former_in(store),
+            fence.confirm,
+            trash_ms,
         )
 
     def _former_in(self, store: ObjectStore) -> FormerObjects:
-        assert self._store is not None, "started"
-        former = FormerObjects(
-            store, self._store, self._identity.cluster_id, lambda: last_recovery_id(self._quorum.image)
-        )
+        former = FormerObjects(store, self._store, lambda: last_recovery_id(self._quorum.image))
         return self.former.setdefault(store.url, former)
 
     def _uses(self, topic_id: UUID, partition: int, segment_id: str) -> bool:

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from crc32c import crc32c
 
+from sprawl.contract.tiers import TrashReason
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Buffer
@@ -116,6 +117,7 @@ class Uploads:
         aborted: AbortedBatches,
     ) -> TierSegment:
         """Puts batches and manifest. Returns the segment with its true size and checksum."""
+        await self._bucket.confirm()
         name = object_name(partition.topic_id, partition.index, segment)
         builder = ManifestBuilder(segment.base_offset, segment.end_offset, self.chunk_bytes, segment.epochs, aborted)
         info = await self._bucket.store.put_stream(name + LOG, self._looked_at(pieces, builder), if_absent=True)
@@ -135,7 +137,7 @@ class Uploads:
         if await self._void(
             RecordKind.COPY_FINISHED, key, leader_epoch, segment=finished, replaces=replaces, dated=dated
         ):
-            await self._bucket.delete_segment(object_name(*key, finished))
+            await self._bucket.discard_segment(object_name(*key, finished), TrashReason.REPLACED)
             return False
         self._bucket.counters.copied_segments += 1
         self._bucket.counters.copied_bytes += finished.size

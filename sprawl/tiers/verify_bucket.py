@@ -28,7 +28,8 @@ from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.former_objects import FormerObjects, former_backup, release
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.restorable import read_restorable
-from sprawl.tiers.segments import ROOT
+from sprawl.tiers.segments import LOG, ROOT
+from sprawl.tiers.trash import trashed_names
 from sprawl.tiers.verify import check_age, check_list, finding_in, named, read_through, still_spoken_of
 
 log = logging.getLogger(__name__)
@@ -99,6 +100,7 @@ async def verify(
         ]
         orphans = (there[finding.object] for finding in findings if finding.kind is Trouble.ORPHANED)
         kept = {listed.key for listed in await (await _former_objects(store, backup)).kept_of(orphans)}
+        kept |= {name + LOG for name in await trashed_names(store)}
         findings = [finding for finding in findings if finding.object not in kept]
     known = {finding.subjects for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)

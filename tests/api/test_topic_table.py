@@ -15,7 +15,8 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.table_store import TableDirectory
-from sprawl.tables.topic_table import Lake, TopicTable
+from sprawl.tables.topic_table import TopicTable
+from tests import unguarded
 from tests.tables.readers import duck
 from tests.tables.writing import written
 
@@ -24,7 +25,7 @@ async def answer(lake: Path, mode: str) -> dict[str, Any]:
     runtime = RealRuntime()
 
     async def table(topic: str) -> TopicTable:
-        return await Lake(TableDirectory(str(lake), runtime), str(lake), runtime).open(topic, UUID(int=7))
+        return await unguarded.lake(TableDirectory(str(lake), runtime), str(lake), runtime).open(topic, UUID(int=7))
 
     services = SimpleNamespace(
         image=lambda: None,

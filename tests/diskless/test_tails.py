@@ -13,6 +13,7 @@ from sprawl.diskless.objects import BadJournalObject, JournalHeader, JournalPart
 from sprawl.diskless.tails import find_left_records, list_journals, parts_of, seal, sweep
 from sprawl.diskless.writer import raise_start
 from sprawl.metadata.image import BrokerImage
+from sprawl.objects.deletion import without_history
 from sprawl.objects.store import ObjectStore
 from sprawl_protocol.records import Record, build_batch
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -45,7 +46,7 @@ def tell(story: Callable[[ObjectStore, Bucket, StoreFaults], Awaitable[None]]) -
 async def swept(
     store: ObjectStore, named: Container[str], owner: BrokerImage | None, now_ms: int, grace_ms: int
 ) -> int:
-    return await sweep(store, await list_journals(store), named, lambda _: owner, now_ms, grace_ms)
+    return await sweep(store, await list_journals(store), named, lambda _: owner, now_ms, grace_ms, without_history)
 
 
 def test_a_header_survives_and_damage_is_found() -> None:
@@ -231,7 +232,7 @@ def test_objects_of_users_among_the_journals_stop_no_node() -> None:
         def no_owner(journal: str) -> None:
             assert journal in (JOURNAL, "2-8-bb")
 
-        assert await sweep(store, await list_journals(store), (), no_owner, later, 3_600_000) == 1
+        assert await sweep(store, await list_journals(store), (), no_owner, later, 3_600_000, without_history) == 1
         assert set(theirs) < set(bucket.names())
         _found, damages = await find_left_records(store)
         assert ["2-8-bb/start in memory://bucket is no number" in each for each in damages.values()] == [True]
@@ -261,7 +262,7 @@ def test_a_journal_that_grew_after_the_list_was_read_is_kept() -> None:
         listed = await list_journals(store)
         await store.put(key_of(JOURNAL, 1), stored(1, {1: BATCH}))
         later = bucket.objects[key_of(JOURNAL, 1)][1].modified_ms + 7_200_000
-        assert await sweep(store, listed, (), lambda _: FENCED, later, 3_600_000) == 0
+        assert await sweep(store, listed, (), lambda _: FENCED, later, 3_600_000, without_history) == 0
         found, _damages = await find_left_records(store)
         assert [left.end_offset for (left,) in found.values()] == [2]
 

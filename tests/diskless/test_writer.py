@@ -10,6 +10,7 @@ from sprawl.config.topics import TopicConfig
 from sprawl.diskless.objects import JournalHeader, key_of, start_key
 from sprawl.diskless.writer import JournalLimits, JournalWriter
 from sprawl.objects.contract import Condition, ObjectInfo
+from sprawl.objects.deletion import without_history
 from sprawl.objects.errors import AccessDenied, StoreUnavailable
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Buffer, Runtime
@@ -178,7 +179,7 @@ def test_records_that_arrive_while_older_objects_are_dropped_stay() -> None:
         append(log)
         await asyncio.sleep(0.2)
         gated.held[start_key(writer.journal)] = gate = asyncio.Event()
-        dropping = asyncio.create_task(writer.trim(lambda stored: stored.end > 1))
+        dropping = asyncio.create_task(writer.trim(lambda stored: stored.end > 1, without_history))
         await asyncio.sleep(0)
         append(log)
         await asyncio.sleep(0.2)

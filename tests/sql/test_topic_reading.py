@@ -23,7 +23,8 @@ from sprawl.sql.topic_reading import QuerySources
 from sprawl.sql.topic_report import QueriedTopic
 from sprawl.tables.conversion import KnownSchema, TableMode
 from sprawl.tables.table_store import TableDirectory, location
-from sprawl.tables.topic_table import Lake, TopicTable
+from sprawl.tables.topic_table import TopicTable
+from tests import unguarded
 from tests.sql.topics import TimedTopic
 from tests.tables.test_schema_values import framed
 from tests.tables.writing import schemas_here, written
@@ -83,7 +84,7 @@ async def answer(
 
     async def table(name: str) -> TopicTable:
         store = TableDirectory(str(lake), runtime)
-        return await Lake(store, location(store.url), runtime).open(name, UUID(int=7))
+        return await unguarded.lake(store, location(store.url), runtime).open(name, UUID(int=7))
 
     registry = schemas_here(schemas or {}, runtime)
     tables = cast(Any, SimpleNamespace(table=table))

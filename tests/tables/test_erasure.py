@@ -18,8 +18,8 @@ from sprawl.tables.table_metadata import Position
 from sprawl.tables.table_store import TableDirectory, location
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
 from sprawl_protocol.errors import ApiError
+from tests import unguarded
 from tests.controller.judged import judge
 from tests.tables.readers import by_duckdb, by_pyiceberg
 from tests.tables.writing import ConverterHere
@@ -45,11 +45,11 @@ class ErasingWorld:
         self.topic.partitions[partition].append([value], key=key, timestamp=timestamp)
 
     async def write(self, settings=ERASING, *, once=False):
-        lake, converter = Lake(self.store, "memory", self.runtime), ConverterProcess(self.runtime)
+        lake, converter = unguarded.lake(self.store, "memory", self.runtime), ConverterProcess(self.runtime)
         await TableWriter(TopicReader(self.topic, "orders"), lake, converter, self.runtime, settings).run(once=once)
 
     async def tables(self):
-        return await Lake(self.store, "memory", self.runtime).open("orders", self.topic.id)
+        return await unguarded.lake(self.store, "memory", self.runtime).open("orders", self.topic.id)
 
     async def in_tables(self):
         tables = await self.tables()
@@ -179,7 +179,7 @@ async def test_other_engines_read_a_table_after_an_erasure(tmp_path):
     topic.partitions[0].append([b'{"n": 1}'], key=b"ada")
     for key, value, numbers in ((b"bob", b'{"n": 2}', [1, 2]), (b"ada", None, [2]), (b"bob", None, [])):
         topic.partitions[0].append([value], key=key)
-        lake = Lake(store, location(store.url), runtime)
+        lake = unguarded.lake(store, location(store.url), runtime)
         await TableWriter(TopicReader(topic, "orders"), lake, ConverterHere(), runtime, ERASING).run(once=True)
         table = tmp_path / "topics/orders"
         assert [row["n"] for row in by_duckdb(table)] == [row["n"] for row in by_pyiceberg(table)[0]] == numbers

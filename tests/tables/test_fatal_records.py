@@ -27,14 +27,13 @@ from sprawl.tables.conversion import (
 from sprawl.tables.converter import Converter
 from sprawl.tables.converter_process import ConverterProcess
 from sprawl.tables.fatal_records import ConverterEndedError, FatalRecords
-from sprawl.tables.lake_table import LakeTable
 from sprawl.tables.record_columns import RecordColumns
 from sprawl.tables.table_columns import NEW_TABLE
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
 from sprawl.tables.values import ValueColumns
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import SimulatedTopic, rows_of
 from tools.simulated_runtime import Simulation
@@ -73,14 +72,16 @@ async def _written(runtime: Runtime, values: Sequence[bytes]) -> None:
         topic.partitions[1].append(values[at : at + 50])
     settings = WriterSettings(TableMode.KEY_VALUE)
     common, apart = CountedProcess(runtime), CountedProcess(runtime)
-    writer = TableWriter(TopicReader(topic, "orders"), Lake(store, "", runtime), common, runtime, settings, apart=apart)
+    writer = TableWriter(
+        TopicReader(topic, "orders"), unguarded.lake(store, "", runtime), common, runtime, settings, apart=apart
+    )
     await writer.run(once=True)
     assert common.deaths == 1, "other topics use this process"
     assert apart.deaths > 1
-    rows = await rows_of(LakeTable(store, "topics/orders", "", runtime), store)
+    rows = await rows_of(unguarded.lake_table(store, "topics/orders", "", runtime), store)
     places = sorted((row["kafka"]["partition"], row["kafka"]["offset"]) for row in rows)
     assert places == [(0, at) for at in range(10)] + [(1, at) for at in range(len(values)) if values[at] != b"fatal"]
-    (invalid,) = await rows_of(LakeTable(store, "invalid/orders", "", runtime), store)
+    (invalid,) = await rows_of(unguarded.lake_table(store, "invalid/orders", "", runtime), store)
     assert (invalid["kafka"]["offset"], invalid["kafka"]["value"]) == (300, b"fatal")
     assert "ends the process" in invalid["reason"]
 

@@ -13,14 +13,14 @@ from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import DataFile, TableMode
 from sprawl.tables.converter_process import ConverterProcess
-from sprawl.tables.lake_table import LakeTable, TableChange
+from sprawl.tables.lake_table import TableChange
 from sprawl.tables.manifests import ManifestEntry
 from sprawl.tables.table_columns import NEW_TABLE, TableSchema
 from sprawl.tables.table_files import files_to_merge
 from sprawl.tables.table_metadata import Position, TableSnapshot, TableVersion
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
+from tests import unguarded
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.tables import SimulatedTopic, rows_of
 from tools.simulated_runtime import Simulation
@@ -69,7 +69,11 @@ async def _two_days(runtime: Runtime) -> None:
         TableMode.JSON, 1.0, merged_files=3, retention_ms=24 * HOUR_MS, snapshot_age_ms=HOUR_MS, wait_ms=600_000
     )
     writer = TableWriter(
-        TopicReader(topic, "orders"), Lake(store, "memory", runtime), ConverterProcess(runtime), runtime, settings
+        TopicReader(topic, "orders"),
+        unguarded.lake(store, "memory", runtime),
+        ConverterProcess(runtime),
+        runtime,
+        settings,
     )
     writing = asyncio.ensure_future(writer.run())
     await store.put("topics/orders/data/orphan.parquet", b"of a writer that died")
@@ -80,7 +84,7 @@ async def _two_days(runtime: Runtime) -> None:
         await asyncio.sleep(1800)
         first = first or {each for each in bucket.names() if "topics/orders/metadata/v1." in each or "/data/" in each}
     writing.cancel()
-    table = LakeTable(store, "topics/orders", "memory/topics/orders", runtime)
+    table = unguarded.lake_table(store, "topics/orders", "memory/topics/orders", runtime)
     newest = await table.newest()
     assert newest is not None
     ages = [runtime.clock.wall_ms() - row["at"] for row in await rows_of(table, store)]
@@ -97,7 +101,7 @@ def test_a_writer_waits_shortly_until_a_table_with_many_snapshots_is_clean() -> 
 
 async def _many_snapshots(runtime: Runtime) -> None:
     store = ObjectStore(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime)
-    table = LakeTable(store, "topics/orders", "memory/topics/orders", runtime)
+    table = unguarded.lake_table(store, "topics/orders", "memory/topics/orders", runtime)
     version = await table.create(NEW_TABLE, {})
     for number in range(300):
         end = {0: Position(number + 1, 0)}
@@ -106,7 +110,7 @@ async def _many_snapshots(runtime: Runtime) -> None:
         assert found is not None
         version = found
     began = runtime.clock.monotonic()
-    assert await LakeTable(store, "topics/orders", "memory/topics/orders", runtime).clean(version) == 0
+    assert await unguarded.lake_table(store, "topics/orders", "memory/topics/orders", runtime).clean(version) == 0
     assert runtime.clock.monotonic() - began < 3
 
 
@@ -146,10 +150,14 @@ async def _two_commands(runtime: Runtime) -> None:
         await asyncio.sleep(25 * HOUR_MS / 1000)
         topic.partitions[0].append([b'{"at":%d}' % at], timestamp=runtime.clock.wall_ms())
         writer = TableWriter(
-            TopicReader(topic, "orders"), Lake(store, "", runtime), ConverterProcess(runtime), runtime, settings
+            TopicReader(topic, "orders"),
+            unguarded.lake(store, "", runtime),
+            ConverterProcess(runtime),
+            runtime,
+            settings,
         )
         await writer.run(once=True)
-    assert [row["at"] for row in await rows_of(LakeTable(store, "topics/orders", "", runtime), store)] == [1]
+    assert [row["at"] for row in await rows_of(unguarded.lake_table(store, "topics/orders", "", runtime), store)] == [1]
     assert "topics/orders/data/orphan.parquet" not in bucket.names()
 
 

@@ -35,6 +35,7 @@ from sprawl_protocol.messages import (
     TopicProduceData,
 )
 from sprawl_protocol.records import Record, build_batch
+from tests import unguarded
 from tools.simulate.clients import TOPIC, ClientLinks, create
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -49,7 +50,7 @@ async def scenario(world: Simulation, cluster: SimulatedCluster, store: ObjectSt
     links = ClientLinks(runtime, list(map("n{}".format, cluster.members)))
     cluster.start()
     await create(links, partitions=2, replicas=3, min_isr=2, settings=SETTINGS)
-    table = LakeTable(store, f"topics/{TOPIC}", "", runtime)
+    table = unguarded.lake_table(store, f"topics/{TOPIC}", "", runtime)
     await produce(links, 0, b'{"n": 1}')
     await until_written(table, store, {1})
     writer = next(
@@ -66,7 +67,7 @@ async def deletion(world: Simulation, cluster: SimulatedCluster, store: ObjectSt
     cluster.start()
     await create(links, partitions=1, replicas=1, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(LakeTable(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
     leader = (await links.leaders(TOPIC))[0]
     next(each for at, each in cluster.members.items() if f"n{at}" == leader).kill()
     await delete(links)
@@ -82,7 +83,7 @@ async def deletion_without_store(
     cluster.start()
     await create(links, partitions=1, replicas=3, min_isr=1, settings=SETTINGS)
     await produce(links, 0, b'{"n": 1}')
-    await until_written(LakeTable(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, {1})
     faults.down = True
     await delete(links)
     while any(TOPIC in each.node.services.image().topics for each in cluster.up if each.node and each.node.services):
@@ -112,7 +113,7 @@ async def queries_at_once(
             began = world.driver.runtime.clock.monotonic()
             await each.machine.run(_caught_up(each.node.services))
             assert world.driver.runtime.clock.monotonic() - began < 5
-            assert await rows_of(LakeTable(store, f"topics/{TOPIC}", "", world.driver.runtime), store)
+            assert await rows_of(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store)
         await delete(links)
         while (await store.list("topics/")).objects:
             await asyncio.sleep(1)
@@ -134,7 +135,7 @@ async def old_records(world: Simulation, cluster: SimulatedCluster, store: Objec
         await produce(links, number % 6, b'{"n": %d}' % number)
     await asyncio.sleep(2)  # until all replicas know that the records are committed
     await make_table(links)
-    await until_written(LakeTable(store, f"topics/{TOPIC}", "", world.driver.runtime), store, expected)
+    await until_written(unguarded.lake_table(store, f"topics/{TOPIC}", "", world.driver.runtime), store, expected)
 
 
 async def make_table(links: ClientLinks) -> None:

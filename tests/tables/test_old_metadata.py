@@ -13,7 +13,7 @@ from sprawl.tables.table_columns import NEW_TABLE
 from sprawl.tables.table_metadata import Position, TableVersion
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
+from tests import unguarded
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.tables import SimulatedTopic, rows_of
 from tools.simulated_runtime import Simulation
@@ -27,7 +27,7 @@ def on_a_bucket(story) -> None:
 
 
 def table_in(store: ObjectStore, runtime: Runtime, place: str = "topics/orders") -> LakeTable:
-    return LakeTable(store, place, f"memory/{place}", runtime)
+    return unguarded.lake_table(store, place, f"memory/{place}", runtime)
 
 
 async def commit(table: LakeTable, base: TableVersion) -> TableVersion | None:
@@ -77,7 +77,7 @@ def test_files_of_invalid_records_are_merged() -> None:
         topic = SimulatedTopic(1, runtime)
         topic.healthy = True
         settings = WriterSettings(TableMode.JSON, 1.0, merged_files=3)
-        lake = Lake(store, "memory", runtime)
+        lake = unguarded.lake(store, "memory", runtime)
         writing = asyncio.create_task(
             TableWriter(TopicReader(topic, "orders"), lake, ConverterProcess(runtime), runtime, settings).run()
         )

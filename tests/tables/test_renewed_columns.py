@@ -12,9 +12,9 @@ import pytest
 from pyiceberg.table import StaticTable
 
 from sprawl.runtime.real import RealRuntime
-from sprawl.tables.lake_table import LakeTable
 from sprawl.tables.table_metadata import FITTED, REST_COUNTS
 from sprawl.tables.table_store import TableDirectory
+from tests import unguarded
 from tests.tables.readers import by_duckdb, by_pyiceberg, duck
 from tests.tables.writing import written
 from tools.simulate.tables import SimulatedTopic, rows_of
@@ -112,7 +112,7 @@ async def test_a_table_of_the_last_release_continues_with_right_values(tmp_path:
     topic.partitions[0].append([b"{}"] * 7)  # the table has them
     topic, _ = await written(lines({"price": 1}), tmp_path, topic=topic)
     store = TableDirectory(str(tmp_path), runtime)
-    table = LakeTable(store, "topics/orders", "", runtime)
+    table = unguarded.lake_table(store, "topics/orders", "", runtime)
     rows = sorted(await rows_of(table, store), key=lambda row: row["kafka"]["offset"])
     newest = await table.newest()
     runtime.close()

@@ -11,7 +11,8 @@ from sprawl.objects.store import ObjectStore
 from sprawl.runtime.real import RealRuntime
 from sprawl.tables.rest_catalog import CatalogError, RestCatalog
 from sprawl.tables.table_store import TableDirectory, location, reader_settings
-from sprawl.tables.topic_table import Lake, TopicTable
+from sprawl.tables.topic_table import TopicTable
+from tests import unguarded
 from tests.tables.writing import written
 from tools.simulate.objects import Bucket, InMemory
 
@@ -85,7 +86,7 @@ def catalog(lake: Path, readable: list[str], catch_up=_nothing) -> RestCatalog:
 
     async def table(topic: str) -> TopicTable:
         store = TableDirectory(str(lake), runtime)
-        return await Lake(store, location(store.url), runtime).open(topic, UUID(int=7))
+        return await unguarded.lake(store, location(store.url), runtime).open(topic, UUID(int=7))
 
     return RestCatalog(table, readable, readable.__contains__, catch_up, lambda: 5000, no_settings)
 

@@ -27,8 +27,8 @@ from sprawl.tables.record_columns import RecordColumns
 from sprawl.tables.table_columns import NEW_TABLE
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
 from sprawl.tables.values import ConvertedValues, ValueColumns
+from tests import unguarded
 from tests.tables.readers import by_duckdb, by_pyiceberg
 from tests.tables.writing import written
 from tools.simulate.objects import Bucket, InMemory
@@ -421,7 +421,7 @@ def test_records_that_wait_for_a_schema_make_the_table_late(caplog: pytest.LogCa
         topic.partitions[0].append([b"{}"])
         writer = TableWriter(
             TopicReader(topic, "orders"),
-            Lake(store, "", runtime),
+            unguarded.lake(store, "", runtime),
             ConverterProcess(runtime),
             runtime,
             WriterSettings(TableMode.VALUE_SCHEMA_LATEST),

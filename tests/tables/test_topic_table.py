@@ -12,7 +12,7 @@ from sprawl.tables.manifests import ManifestEntry, read_manifest, write_manifest
 from sprawl.tables.query_source import table_content
 from sprawl.tables.table_columns import INVALID_RECORDS, NEW_TABLE, OFFSET_ID, PARTITION_ID
 from sprawl.tables.table_metadata import Position
-from sprawl.tables.topic_table import Lake
+from tests import unguarded
 from tests.runtime.test_turns import turns_of
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulated_runtime import Simulation
@@ -25,7 +25,7 @@ def test_a_late_writer_does_not_add_invalid_records_that_were_lost_meanwhile() -
 
 
 async def _late_writer(runtime: Runtime) -> None:
-    lake = Lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
+    lake = unguarded.lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
     topic, late = [await lake.open("orders", UUID(int=7)) for _ in range(2)]
     place = {PARTITION_ID: 0, OFFSET_ID: 3}
     file = DataFile(1, 1, place, place, "memory/invalid/orders/data/x.parquet")
@@ -51,7 +51,7 @@ def test_a_table_beside_that_of_a_deleted_topic_stays_there_once_that_is_gone() 
 
 
 async def _recreated_topic(runtime: Runtime) -> None:
-    lake = Lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
+    lake = unguarded.lake(ObjectStore(InMemory(Bucket(), runtime), runtime), "memory", runtime)
     old, new = UUID(int=7), UUID("12345678-0000-0000-0000-000000000000")
     await lake.open("orders", old)
     first = await lake.open("orders", new)
@@ -67,7 +67,9 @@ def test_later_queries_read_only_the_new_manifests() -> None:
 
 async def _asked_twice(runtime: Runtime) -> None:
     bucket = Bucket()
-    writing, reading = (Lake(ObjectStore(InMemory(bucket, runtime), runtime), "memory", runtime) for _ in range(2))
+    writing, reading = (
+        unguarded.lake(ObjectStore(InMemory(bucket, runtime), runtime), "memory", runtime) for _ in range(2)
+    )
     table, files = await writing.open("orders", UUID(int=7)), _files(2)
     await table.change(TableChange({}, {0: Position(1, 0)}, NEW_TABLE, files[:1]))
     assert (await table_content(await reading.open("orders", UUID(int=7)))).files == files[:1]

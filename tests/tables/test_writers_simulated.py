@@ -10,10 +10,9 @@ from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import TableMode
 from sprawl.tables.converter_process import ConverterProcess
-from sprawl.tables.lake_table import LakeTable
 from sprawl.tables.table_writer import TableWriter, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
+from tests import unguarded
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
 from tools.simulate.planting import Mutant, planted
 from tools.simulate.tables import SimulatedPartition, SimulatedTopic, rows_of, run_world
@@ -69,7 +68,7 @@ def test_a_query_sees_the_records_of_new_partitions() -> None:
 async def _new_partition(runtime: Runtime) -> None:
     topic, store = SimulatedTopic(1, runtime), ObjectStore(InMemory(Bucket(), runtime), runtime)
     topic.healthy = True
-    lake = Lake(store, "memory", runtime)
+    lake = unguarded.lake(store, "memory", runtime)
     settings = WriterSettings(TableMode.JSON, 3600.0, wait_ms=0)
     writer = TableWriter(TopicReader(topic, "orders"), lake, ConverterProcess(runtime), runtime, settings)
     writing = asyncio.ensure_future(writer.run())
@@ -77,7 +76,7 @@ async def _new_partition(runtime: Runtime) -> None:
         topic.partitions[number].append([b'{"n":%d}' % number])
         await writer.catch_up()
         topic.partitions.append(SimulatedPartition())
-    rows = await rows_of(LakeTable(store, "topics/orders", "memory/topics/orders", runtime), store)
+    rows = await rows_of(unguarded.lake_table(store, "topics/orders", "memory/topics/orders", runtime), store)
     assert sorted(row["n"] for row in rows) == [0, 1, 2]
     writing.cancel()
 
@@ -91,7 +90,9 @@ def test_queries_do_not_wait_for_records_that_came_after_them() -> None:
 async def _queries_while_records_arrive(runtime: Runtime) -> None:
     topic = SimulatedTopic(1, runtime)
     topic.healthy = True
-    lake = Lake(ObjectStore(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime), "memory", runtime)
+    lake = unguarded.lake(
+        ObjectStore(Faulty(InMemory(Bucket(), runtime), StoreFaults(), runtime), runtime), "memory", runtime
+    )
     settings = WriterSettings(TableMode.JSON, 1.0, wait_ms=0)
     writer = TableWriter(TopicReader(topic, "orders"), lake, ConverterProcess(runtime), runtime, settings)
 

@@ -18,7 +18,7 @@ from sprawl.tables.converter import Converters
 from sprawl.tables.table_store import TableDirectory, location
 from sprawl.tables.table_writer import TableWriter, WriterProgress, WriterSettings
 from sprawl.tables.topic_reader import TopicReader
-from sprawl.tables.topic_table import Lake
+from tests import unguarded
 from tools.simulate.tables import SimulatedTopic
 
 
@@ -88,7 +88,7 @@ async def written(
     settings = WriterSettings(
         mode, group="tables", columns=columns, drops_invalid=drops_invalid, deletes_lost=deletes_lost
     )
-    tables = Lake(store, location(store.url), runtime)
+    tables = unguarded.lake(store, location(store.url), runtime)
     writer = TableWriter(reader, tables, ConverterHere(), runtime, settings, registry)
     await writer.run(once=True)
     runtime.close()

@@ -12,7 +12,6 @@ from sprawl.objects.errors import AccessDenied
 from sprawl.runtime import Runtime
 from sprawl.tiers.archiver import Archiver
 from sprawl.tiers.backup_age import BackupAges
-from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
@@ -51,7 +50,7 @@ class LateTopic:
 def archiver_of(
     tier: TieredPartition, topic: TierTopic, runtime: Runtime, counters: TierCounters, grace_ms: int = 60_000
 ) -> Archiver:
-    bucket = TierBucket(
+    bucket = unguarded.tier_bucket(
         "cluster", 1, tier.store, topic, tier.catalogs, runtime, counters, grace_ms, tier.in_tier.former
     )
     dependencies = unguarded.archiver_dependencies(

@@ -11,12 +11,12 @@ import pytest
 import sprawl.tiers.scrubber
 from sprawl.objects.errors import StoreUnavailable
 from sprawl.runtime import Runtime
-from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.scrubber import TierScrubber, is_due
 from sprawl.tiers.segment_repair import DamagedSegments
 from sprawl.tiers.verify import TierFinding
+from tests import unguarded
 from tests.tiers.test_catalog import TOPIC, segment
 from tools.simulated_runtime import Simulation
 
@@ -41,7 +41,9 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
         return []
 
     async def story(runtime: Runtime) -> None:
-        bucket = TierBucket("cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, None)
+        bucket = unguarded.tier_bucket(
+            "cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, None
+        )
         scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
         with suppress(TimeoutError):
             async with asyncio.timeout(1190):  # the segment is due once in ten minutes

@@ -19,7 +19,6 @@ from sprawl.partitions.unified_log import Beginning
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings, due
 from sprawl.storage.manager import LogManager, StorageSettings
-from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
@@ -66,7 +65,7 @@ class TieredPartition:
         self.store = ObjectStore(InMemory(bucket, runtime), runtime)
         self.topic = cast(TierTopic, TopicAtOnce(self.catalogs))
         counters = TierCounters()
-        self.in_tier = TierBucket(
+        self.in_tier = unguarded.tier_bucket(
             "cluster",
             1,
             self.store,
@@ -75,7 +74,7 @@ class TieredPartition:
             runtime,
             counters,
             60_000,
-            FormerObjects(self.store, self.store, "cluster", str),
+            FormerObjects(self.store, self.store, str),
         )
         self.uploads = Uploads(self.in_tier, lambda _: (1, {}), 700)
         self.cache = ChunkCache(runtime, "/cache", 1 << 20)

@@ -14,6 +14,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup import BACKUP
 from sprawl.tiers.catalog import Catalog, SegmentState
+from sprawl.tiers.fence import STAMPS
 from sprawl.tiers.manifest import Manifest
 from sprawl.tiers.segments import LOG, MANIFEST, object_name
 from sprawl.tiers.service import TierService
@@ -53,6 +54,7 @@ SETTINGS = {
     "sprawl.tier.url": "s3://shared/prefix",
     "sprawl.tier.delete.grace.ms": "3000",
     "sprawl.tier.orphan.grace.ms": "10000",
+    "sprawl.tier.trash.ms": "0",
     "sprawl.deleted.topic.retention.ms": "0",
     "log.retention.check.interval.ms": "500",
     "remote.log.manager.task.interval.ms": "200",
@@ -231,7 +233,7 @@ class TieredWorld:
 
     def names(self) -> list[str]:
         """Returns the names of all objects except the cluster's backup, which can be written at any time."""
-        return [name for name in self.bucket.names() if not name.startswith(BACKUP)]
+        return [name for name in self.bucket.names() if not name.startswith((BACKUP, STAMPS))]
 
     def check_bucket(self) -> None:
         """The chain is whole, each of its objects is there as it was uploaded, and there are no others."""

@@ -15,6 +15,8 @@ from tools.stored_settings import trespasses
         'own.stored_text["cleanup.policy"]',
         "ConfigRecord(resource_type=kind)",
         "setting_records(ConfigKind.TOPIC, name, changes)",
+        "await self._bucket.store.delete(key)",
+        "await place.delete_many(keys)",
     ],
 )
 def test_only_an_owner_may(source):

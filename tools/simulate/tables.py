@@ -19,6 +19,7 @@ import typer
 from pyarrow import parquet
 
 from sprawl.client.topic_client import Leader
+from sprawl.objects.deletion import without_history
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import TableMode
@@ -278,9 +279,13 @@ async def _write(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, *,
     converter = ConverterProcess(runtime)
     lag = 1 + runtime.rng.random() * 5
     settings = WriterSettings(TableMode.JSON, lag, group="tables", deletes_lost=True, merged_files=3)
-    await TableWriter(TopicReader(topic, _TOPIC), Lake(store, _LOCATION, runtime), converter, runtime, settings).run(
-        once=once
-    )
+    await TableWriter(
+        TopicReader(topic, _TOPIC),
+        Lake(store, _LOCATION, runtime, confirm=without_history),
+        converter,
+        runtime,
+        settings,
+    ).run(once=once)
 
 
 async def _writer_that_dies(topic: SimulatedTopic, store: ObjectStore, runtime: Runtime, until: float) -> None:
@@ -318,7 +323,10 @@ async def _differences(topic: SimulatedTopic, store: ObjectStore, runtime: Runti
     found: dict[Place, dict[str, Any]] = {}
     problems = []
     for name in ("topics", "invalid"):
-        for row in await rows_of(LakeTable(store, f"{name}/{_TOPIC}", f"{_LOCATION}/{name}/{_TOPIC}", runtime), store):
+        for row in await rows_of(
+            LakeTable(store, f"{name}/{_TOPIC}", f"{_LOCATION}/{name}/{_TOPIC}", runtime, confirm=without_history),
+            store,
+        ):
             place = row["kafka"]["partition"], row["kafka"]["offset"]
             if place in found:
                 problems.append(f"{place} is there twice")

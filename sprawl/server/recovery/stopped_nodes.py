@@ -31,6 +31,7 @@ from sprawl.raft.history import MetadataHistory
 from sprawl.raft.last_contact import last_contact_ms
 from sprawl.raft.metadata_log import DamagedMetadataError, MetadataLog, metadata_topic_config
 from sprawl.runtime import Runtime, SmallState
+from sprawl.storage.directory_stamps import forget_stamps
 from sprawl.storage.log import Log
 from sprawl.storage.manager import LogManager, logs_to_restore
 from sprawl_protocol.identifiers import uuid_of
@@ -114,6 +115,7 @@ class StoppedNode:
     def bar_start(self, epoch: int) -> None:
         """Keeps the node from joining the former cluster with changed logs, until a snapshot of that epoch exists."""
         self._state[RECOVERING_KEY] = epoch
+        forget_stamps(self._runtime, self.directory)
 
     def allow_start(self, epoch: int) -> None:
         if RECOVERING_KEY in self._state and self._state[RECOVERING_KEY] <= epoch:

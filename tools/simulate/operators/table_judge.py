@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from sprawl.objects.deletion import without_history
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tables.former_tables import table_names
@@ -30,7 +31,7 @@ class TableJudge:
         if not self._bucket.objects:
             return set()
         store = ObjectStore(InMemory(self._bucket, self._runtime), self._runtime)
-        lake = Lake(store, "memory", self._runtime)
+        lake = Lake(store, "memory", self._runtime, confirm=without_history)
         return {
             (name, row["kafka"]["value"])
             async for name in table_names(store)
