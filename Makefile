@@ -74,7 +74,7 @@ setup: $(TOOLS) ## create .venv with all dependencies
 start: $(BROKER) ## start a broker on 127.0.0.1:9092
 	@$(COMPILED_BUILD) || echo "Starting without compiled code."; \
 	$(WITH_BUILD) exec $(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
-		--set auto.create.topics.enable=true $(ARGS)
+		--set auto.create.topics.enable=true $(if $(BUCKET),--bucket "$(BUCKET)") $(ARGS)
 
 demo: $(BROKER) ## three nodes, a shop, a foreseen hotspot and a killed node, in ten minutes
 	@exec $(BIN)/sprawl demo $(ARGS)

@@ -59,6 +59,7 @@ nav:
       - balancer.md
       - storage.md
       - tiers.md
+      - snapshots.md
   - Look up:
       - glossary.md
       - alerts.md

@@ -337,3 +337,20 @@ def pack_batch(
     )
     _CRC.pack_into(batch, _CRC_AT, crc32c(memoryview(batch)[CRC_FROM:]))
     return batch
+
+
+def without_producer(header: BatchHeader, last_offset_delta: int, content: memoryview) -> bytearray:
+    """Returns a batch with the same records, but without producer, transaction and leader epoch."""
+    return pack_batch(
+        content,
+        base_offset=header.base_offset,
+        leader_epoch=-1,
+        attributes=header.attributes & ~(TRANSACTIONAL | CONTROL),
+        last_offset_delta=last_offset_delta,
+        base_timestamp=header.base_timestamp,
+        max_timestamp=header.max_timestamp,
+        producer_id=NO_PRODUCER_ID,
+        producer_epoch=-1,
+        base_sequence=NO_SEQUENCE,
+        record_count=header.record_count,
+    )

@@ -34,7 +34,7 @@ from sprawl.tiers.restorable import read_manifest, read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
 from sprawl.tiers.restore_adoption import adopt, inherit, marker_etag
 from sprawl.tiers.restore_directory import Restored, build_directory, restored_settings
-from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transactions, find_moment
+from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transactions, find_moment, topics_without_backup
 from sprawl.tiers.segments import MANIFEST, object_name
 from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.identifiers import new_uuid, text_of
@@ -202,7 +202,7 @@ def _summary(
         known_until=_time_text(min((time_ms for time_ms in times if time_ms is not None), default=None)),
         complete_until=complete_until,
         split_transactions=_split_transactions(complete_until),
-        topics_without_backup=backup.left_out,
+        topics_without_backup=topics_without_backup(plan),
         topics=len(plan.topics),
         groups=len(groups.groups),
         unreadable_group_records=groups.unreadable,

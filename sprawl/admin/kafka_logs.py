@@ -35,17 +35,13 @@ from sprawl.storage.segment import file_name
 from sprawl.storage.write_ahead_frames import LapContents, LapName, StoredEntry, read_laps
 from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY
 from sprawl_protocol.batches import (
-    CONTROL,
     HEADER_SIZE,
     MAGIC,
-    NO_PRODUCER_ID,
-    NO_SEQUENCE,
-    TRANSACTIONAL,
     BatchHeader,
     check_crc,
     empty_batch,
-    pack_batch,
     read_header,
+    without_producer,
 )
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.records import records_of
@@ -166,7 +162,7 @@ def batches(partition: KafkaPartition, examined: Examined) -> Iterator[bytearray
             yield from _empty(due, header.base_offset)
         else:
             yield from _widened(held, header.base_offset)
-        held = _without_producer(header, header.last_offset_delta, data[at + HEADER_SIZE : at + header.size])
+        held = without_producer(header, header.last_offset_delta, data[at + HEADER_SIZE : at + header.size])
         due = header.next_offset
     if held is None:
         yield from _empty(due, examined.end)
@@ -255,28 +251,12 @@ def _end_of(
             open_.pop(header.producer_id, None)
 
 
-def _without_producer(header: BatchHeader, last_offset_delta: int, content: memoryview) -> bytearray:
-    return pack_batch(
-        content,
-        base_offset=header.base_offset,
-        leader_epoch=-1,
-        attributes=header.attributes & ~(TRANSACTIONAL | CONTROL),
-        last_offset_delta=last_offset_delta,
-        base_timestamp=header.base_timestamp,
-        max_timestamp=header.max_timestamp,
-        producer_id=NO_PRODUCER_ID,
-        producer_epoch=-1,
-        base_sequence=NO_SEQUENCE,
-        record_count=header.record_count,
-    )
-
-
 def _widened(batch: bytearray, until: int) -> Iterator[bytearray]:
     """The batch, whose offsets go on up to where the next one begins."""
     header = read_header(batch)
     if until > header.next_offset:
         delta = min(until - 1 - header.base_offset, _MAX_DELTA - 1)
-        batch = _without_producer(header, delta, memoryview(batch)[HEADER_SIZE:])
+        batch = without_producer(header, delta, memoryview(batch)[HEADER_SIZE:])
     yield batch
     yield from _empty(read_header(batch).next_offset, until)
 

@@ -7,6 +7,8 @@ from typing import Final
 
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
 from sprawl.contract.diagnosis import THIS_NODE, DoctorCheck, Level, Subject, some_names
+from sprawl.contract.loads import AT_RISK_STEP, rehearsal_text
+from sprawl.metadata.kept_settings import CONFIRM_COMMAND, differing_settings, tiered_topics
 from sprawl.reporting.alerts import ActiveCondition
 from sprawl.runtime.durations import duration_text
 
@@ -85,6 +87,54 @@ def backup_old(watch: WatchedNode) -> Conditions:
         cause += " (no cloud tier, or uploads off or delayed)"
     step = "look for errors of the store in the node's log, and for a hanging transaction"
     yield ActiveCondition(THIS_NODE, backup.age_seconds if backup.is_overdue else -1, cause, step)
+
+
+@AlertKind("SprawlBackupAtRisk", Level.WARNING, check=DoctorCheck.BACKUP)
+def backup_at_risk(watch: WatchedNode) -> Conditions:
+    """The [trial read of the backup](tiers.md#the-backup-is-read-each-hour) has found missing or damaged objects, or a
+    lifecycle rule that will delete some. Remove that rule, and bring objects back from their older versions or from a
+    second region. The alert ends within six minutes. After the loss of `cluster.json`, it stays for a day."""
+    backup = None if (tier := watch.services.tiers.service) is None else tier.report
+    if backup is not None and backup.problems:
+        cause = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}"
+        if watch.services.quorum.leading:
+            cause += f". {rehearsal_text(backup.rehearsed_seconds)}"
+        yield ActiveCondition(THIS_NODE, 1, cause, AT_RISK_STEP, "sprawl-admin tier verify")
+
+
+@AlertKind("SprawlDefaultsUnconfirmed", Level.WARNING)
+def defaults_unconfirmed(watch: WatchedNode) -> Conditions:
+    """The cluster was restored or recovered from a backup without the brokers' defaults. Nothing is compacted, and
+    nothing is deleted by a default, so disks and bucket grow. [Confirm
+    the defaults](tiers.md#the-defaults-of-brokers)."""
+    if watch.services.quorum.leading and watch.services.present().sprawl_defaults_unconfirmed:
+        cause = "retention and compaction wait, because the defaults of the former cluster are unknown"
+        step = "start all nodes with the former log.retention.* and log.clean* settings, then confirm them"
+        yield ActiveCondition(THIS_NODE, 1, cause, step, CONFIRM_COMMAND)
+
+
+@AlertKind("SprawlBrokersDiffer", Level.WARNING, after=1800)
+def brokers_differ(watch: WatchedNode) -> Conditions:
+    """The brokers have different stores, or different [defaults that decide what is
+    kept](tiers.md#the-defaults-of-brokers). So the fate of records depends on their leader. That is normal only while
+    you change a setting node by node."""
+    if watch.services.quorum.leading and (differing := differing_settings(watch.services.image())):
+        values = (
+            f"{name} ({some_names([f'{text} on {node}' for node, text in by_broker.items()])})"
+            for name, by_broker in differing.items()
+        )
+        yield ActiveCondition(
+            THIS_NODE, len(differing), f"the brokers differ in {', '.join(values)}", "give all the same values"
+        )
+
+
+@AlertKind("SprawlTierMissing", Level.CRITICAL)
+def tier_missing(watch: WatchedNode) -> Conditions:
+    """The node runs without a cloud tier, although topics have one. Their new records get no backup, and records that
+    have left the disk cannot be read. Start the node with its former `--bucket`, or the tier's settings."""
+    if watch.services.tiers.service is None and (tiered := tiered_topics(watch.services.image())):
+        cause = f"this node has no cloud tier, but these topics need it: {some_names(tiered)}"
+        yield ActiveCondition(THIS_NODE, len(tiered), cause, "start it with --bucket, or the tier's settings")
 
 
 @AlertKind(

@@ -37,7 +37,7 @@ from sprawl.handlers.forwarder import NOBODY
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
-from sprawl.operations.backup import NO_BACKUP, backup_row
+from sprawl.operations.backup import NO_BACKUP, backup_row, trash_bytes
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.loads import load_row
 from sprawl.operations.offsets import Partition, known_offsets
@@ -321,7 +321,9 @@ class CallerQueries:
                 left_out += [name] if name in visible else []
             elif any(partition.leader < 0 for partition in topic.partitions):
                 leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
-        return backup_row(answers.by_node, nodes, leaderless, left_out)
+        names = {topic.id: name for name, topic in image.topics.items() if name in visible}
+        trash = None if leaderless else trash_bytes(map(answers.by_node.get, nodes), names)
+        return with_fields(backup_row(answers.by_node, nodes, leaderless, left_out), trash_bytes=trash)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         answers = await self._cluster.calls.ask(TRAFFIC_DROPS, NoQuery(), self._caller)

@@ -26,6 +26,19 @@ class TierConfig:
         "credentials as for the cloud's own tools; or `file:///directory`. Empty: the directory `tier` in the data "
         "directory, for a single node.",
     )
+    log_remote_storage_enable: bool = setting(
+        BOOLEAN,
+        False,
+        "New topics get `remote.storage.enable=true`, and so a backup, unless they set it. All nodes need a tier.",
+        dynamic=True,
+    )
+    sprawl_defaults_unconfirmed: bool = setting(
+        BOOLEAN,
+        False,
+        "Stops compaction, and all retention that depends on a broker's default. A restore or a recovery sets it if "
+        "the backup lacks these defaults.",
+        dynamic=True,
+    )
     sprawl_tier_replica_url: str = setting(
         STRING,
         "",

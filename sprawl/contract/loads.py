@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Annotated, Final
+from uuid import UUID
 
 from msgspec import Struct, field
 
@@ -114,6 +116,11 @@ class NodeBackup:
     """None if the age has no limit."""
     left_out: tuple[str, ...]
     """Topics of users whose uploads are off or delayed. The age does not cover them."""
+    rehearsed_seconds: float | None = None
+    """Time since this node last read the bucket as a restore would, without a problem. None: it never has."""
+    problems: tuple[str, ...] = ()
+    trash_bytes: Mapping[UUID, int] | None = None
+    """By topic; None if unknown."""
 
     @property
     def is_overdue(self) -> bool:
@@ -128,6 +135,22 @@ class ClusterBackup(Struct):
     target_seconds: Annotated[float | None, "`sprawl.tier.backup.age.ms`; null: no limit."] = None
     overdue: Annotated[bool, "True if the bucket lacks a record of more than twice that age."] = False
     topics_without_backup: Annotated[tuple[str, ...], "They have no cloud tier, or uploads are off or delayed."] = ()
+    rehearsed_seconds: Annotated[float | None, "Time since a trial read of the backup last worked; null: not yet."] = (
+        None
+    )
+    problems: Annotated[tuple[str, ...], "Objects that are missing, damaged or about to expire."] = ()
+    trash_bytes: Annotated[Mapping[str, int] | None, "Deleted segments that still stay, by topic; null: unknown."] = (
+        None
+    )
+
+
+AT_RISK_STEP: Final = "remove lifecycle rules that expire present objects, and check the bucket"
+
+
+def rehearsal_text(seconds: float | None) -> str:
+    if seconds is None:
+        return "No trial read of the backup has passed since the nodes started"
+    return f"The last trial read of the backup that passed was {max(seconds / 60, 1):.0f} min ago"
 
 
 LOAD: Final = NodeCall[NoQuery, NodeLoad | None]("load")

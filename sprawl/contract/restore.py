@@ -75,7 +75,7 @@ class RestoreReport(Struct):
     damages: list[str]
     partitions: list[RestoredPartitionRow]
     setting_notes: Sequence[str] = ()
-    """The rules of topics that restored settings break, each with its adjustment."""
+    """The defaults that the new cluster inherits, and the rules of topics that restored settings break."""
     grown_topics: Sequence[str] = ()
     state: Sequence[RestoredStateRow] = ()
     moment: str | None = None

@@ -124,6 +124,7 @@ class TopicTiers(Struct):
     memory_bytes: int | None
     disk_bytes: int | None
     bucket_bytes: int | None
+    trash_bytes: int | None = None
 
 
 class NewTopic(Struct):

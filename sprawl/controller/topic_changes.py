@@ -16,7 +16,7 @@ from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.topics import WANTED_REPLICAS
 from sprawl.controller.slow_disks import stepped_aside, without_slow
-from sprawl.controller.topic_rules import delays, diskless
+from sprawl.controller.topic_rules import delays, diskless, tiered
 from sprawl.controller.topic_rules.gate import admit, without_repeated_defaults
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic
 from sprawl.controller.wanted_replicas import Shortage, WantedReplicas, default_replicas
@@ -184,7 +184,7 @@ def _with_settings(ground: Ground, request: WantedTopic, by: Actor) -> JudgedTop
     empty = JudgedTopic.new(ground.image, ground.broker, request.name, 0, 0, OwnTopicSettings.parse({}))
     configs = without_repeated_defaults(ground.broker, empty.own, configs)
     new = empty.changed(configs)
-    initial = {**delays.initial_settings(new), **diskless.initial_settings(new)}
+    initial = {**tiered.initial_settings(new), **delays.initial_settings(new), **diskless.initial_settings(new)}
     return empty.changed(initial | configs) if initial else new
 
 

@@ -323,6 +323,7 @@ class MirrorFetcher:
                 if reached > partition.log.log_start_offset and self._events.follows_start(partition.topic):
                     try:
                         partition.log.start.advance(reached)
+                        partition.trimmed_until = reached  # the source may have erased these records
                     except ApiError as problem:
                         log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
                         continue

@@ -97,6 +97,8 @@ class ClusterSettings:
     def log_config(self, image: MetadataImage, topic: str) -> TopicConfig:
         """Returns the settings that a topic's logs obey. Internal topics ignore some of theirs."""
         config = obeyed(topic, self.topic(image, topic))
+        if topic not in INTERNAL_TOPICS:
+            config = while_unconfirmed(config, topic_settings(image, topic), self.broker(image))
         if (copies := copies_needed(image, topic, config.min_insync_replicas)) != config.min_insync_replicas:
             config = replace(config, min_insync_replicas=copies)
         if self.static.sprawl_diskless_node and topic in INTERNAL_TOPICS:
@@ -152,6 +154,15 @@ def obeyed(topic: str, config: TopicConfig) -> TopicConfig:
     if topic in INTERNAL_TOPICS and config.compacts:
         return replace(config, cleanup_policy=("delete",))
     return config
+
+
+def while_unconfirmed(config: TopicConfig, own: OwnTopicSettings, broker: BrokerConfig) -> TopicConfig:
+    """Returns settings that delete nothing by a default, if the defaults may not be those of the former cluster."""
+    if not broker.sprawl_defaults_unconfirmed:
+        return config
+    inherited = (name for name in _RETENTION if name not in own or "cleanup.policy" not in own)
+    unlimited: dict[str, Any] = {attribute(name): -1 for name in inherited}
+    return replace(config, min_compaction_lag_ms=FOREVER, **unlimited)
 
 
 def obeys(topic: str, name: str) -> bool:

@@ -17,6 +17,7 @@ from sprawl.config.definitions import ConfigError
 from sprawl.config.listeners import PROTOCOLS, ListenerEndpoint
 from sprawl.metadata.addresses import HOST_LABEL, HTTP_LABEL, START_LABEL, WEIGHT_LABEL
 from sprawl.metadata.image import ListenerImage
+from sprawl.metadata.kept_settings import KEPT_LABEL, kept_label
 from sprawl.metadata.voters import LISTENER as PEER_LISTENER
 from sprawl.metadata.voters import Address
 from sprawl.reporting.client_harm import ClientHarm
@@ -174,6 +175,7 @@ class Listeners:
         labels = {
             HOST_LABEL: config.sprawl_host,
             WEIGHT_LABEL: str(config.sprawl_weight),
+            KEPT_LABEL: kept_label(config),
             START_LABEL: config.sprawl_start_command,
             HTTP_LABEL: "" if config.http is None else config.http.url,
         }

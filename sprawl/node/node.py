@@ -323,6 +323,7 @@ class BrokerNode:
             tokens = TokenPasswords(config.delegation_token_secret_key)
             client_logins.open(ScramCredentials(lambda: quorum.image.security, tokens, secret, runtime))
             self.start_step = "registering with the controller; the log has the reason if it refuses"
+            await services.tiers.check_may_join()
             await services.records.lifecycle.register()
         finally:
             await cancel_all([looking])

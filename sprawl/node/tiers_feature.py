@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
+from sprawl.config.definitions import ConfigError
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.loads import BACKUP, NodeBackup
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.metadata.image import TIER_TOPIC
+from sprawl.metadata.kept_settings import brokers_without_tier, differing_settings, kept_settings, tiered_topics
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
+from sprawl.objects.errors import StoreError
 from sprawl.partitions.manager import PartitionManager
 from sprawl.routing.router import Router
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
@@ -22,6 +26,9 @@ if TYPE_CHECKING:
     from sprawl.tiers.backups import GroupRecords
     from sprawl.tiers.catalog import Entry
     from sprawl.tiers.service import TierService
+
+
+log = logging.getLogger(__name__)
 
 
 class TiersFeature(NodeFeature):
@@ -35,7 +42,7 @@ class TiersFeature(NodeFeature):
         group_records: GroupRecords,
         surely_leading: Callable[[], bool],
     ) -> None:
-        self._open_store = node.open_store
+        self._node = node
         self._authorizer = metadata.authorizer
         metadata.calls.serve(BACKUP, self._backup)
         self.service: TierService | None = None
@@ -62,7 +69,33 @@ class TiersFeature(NodeFeature):
 
     async def _backup(self, requester: Requester, _: NoQuery) -> NodeBackup | None:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)
-        return None if self.service is None else replace(self.service.backup, left_out=())
+        return None if self.service is None else replace(self.service.report, left_out=())
+
+    async def check_may_join(self) -> None:
+        """Refuses a node that could neither read nor upload the cluster's tiered topics. Raises `ConfigError`.
+
+        Another URL passes if it leads to the cluster's bucket, so that the URL can change node by node."""
+        image, store, url = self._node.image(), self._node.tier_store, self._node.config.sprawl_tier_url
+        others = image.brokers.keys() - {self._node.identity.node_id, *brokers_without_tier(image)}
+        tiered = tiered_topics(image)
+        if not others or not tiered:
+            return
+        urls = sorted({settings.tier for settings in kept_settings(image).values() if settings.tier})
+        step = f"Start this node with the tier's settings of the others, or with --bucket {next(iter(urls), 'URL')}."
+        if store is None:
+            cause = f"the cluster has topics in the cloud tier, such as {tiered[0]}"
+            raise ConfigError("remote.log.storage.system.enable", "false", f"{cause}. {step}")
+        if urls and url not in urls:
+            from sprawl.objects.probe import read_marker
+
+            try:
+                marker = await read_marker(store)
+            except StoreError as problem:
+                raise ConfigError(
+                    "sprawl.tier.url", url, f"is new in the cluster, and fails: {problem}. {step}"
+                ) from problem
+            if marker is None or marker.cluster_id != image.cluster_id:
+                raise ConfigError("sprawl.tier.url", url, f"is not the bucket of this cluster's tier. {step}")
 
     async def confirm_history(self) -> None:
         """Implements `ConfirmHistory`. Without a tier, only other nodes can tell an old directory."""
@@ -74,8 +107,10 @@ class TiersFeature(NodeFeature):
         return () if self.service is None else self.service.catalogs[(topic_id, partition)].chain
 
     async def start(self) -> None:
+        for name, by_broker in differing_settings(self._node.image()).items():
+            log.warning("the brokers differ in %s: %s. Give all the same value", name, by_broker)
         if self.service is not None:
-            await self.service.start(self._open_store)
+            await self.service.start(self._node.open_store)
 
     async def stop(self) -> None:
         if self.service is not None:

@@ -41,6 +41,8 @@ class ObjectInfo:
     """None if the store has no checksum of the whole content, as of objects that another program put."""
     mark: str = ""
     """The `mark` of the put."""
+    expiry: str = ""
+    """The store's words if a lifecycle rule will delete the object. Only S3 announces that."""
 
 
 @dataclass(frozen=True, slots=True)

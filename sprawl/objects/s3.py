@@ -260,6 +260,7 @@ class S3:
             _milliseconds(answer["LastModified"]),
             _decoded(own.get(_CHECKSUM)) if whole is None else whole,
             own.get(_MARK, ""),
+            answer.get("Expiration", ""),
         )
 
     def _translated(self, key: str, action: str) -> contextlib.AbstractContextManager[None]:

@@ -74,6 +74,8 @@ class ObjectStore:
         self.retries = 0
         self._backend = backend
         self._runtime = runtime
+        self.in_thread = runtime.in_thread
+        """For readers that parse large objects."""
         least, most = self.policy.attempt, self.policy.attempt * self.policy.timeout_factor
         self._for_puts, self._for_reads = AdaptiveTimeout(least, most), AdaptiveTimeout(least, most)
         self._requests = asyncio.Semaphore(self.policy.requests_at_once)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final
+from uuid import UUID
 
 from sprawl.contract.loads import ClusterBackup, NodeBackup
 
@@ -33,4 +35,19 @@ def backup_row(
         target_seconds=oldest.target_seconds,
         overdue=any(part.is_overdue for part in parts.values()),
         topics_without_backup=tuple(sorted(left_out)),
+        rehearsed_seconds=min(
+            (round(part.rehearsed_seconds) for part in parts.values() if part.rehearsed_seconds is not None),
+            default=None,
+        ),
+        problems=tuple(dict.fromkeys(problem for part in parts.values() for problem in part.problems)),
     )
+
+
+def trash_bytes(answers: Iterable[NodeBackup | None], names: Mapping[UUID, str]) -> dict[str, int] | None:
+    """Returns the sums for the topics in `names`; None if a node does not tell its part."""
+    sizes = Counter[UUID]()
+    for answer in answers:
+        if answer is None or answer.trash_bytes is None:
+            return None
+        sizes.update(answer.trash_bytes)
+    return {names[topic_id]: size for topic_id, size in sizes.items() if topic_id in names}

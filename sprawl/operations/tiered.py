@@ -6,13 +6,15 @@ Offsets need only Kafka's protocol (KIP-405, KIP-1005). Bytes need Sprawl's HTTP
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
+from sprawl.contract.loads import ClusterBackup
 from sprawl.contract.tiers import TieredOffsets
 from sprawl.contract.topics import ActiveTopic, TopicTiers
 from sprawl.operations.cluster_queries import ClusterQueries, HttpQueries
 from sprawl.operations.configs import topic_settings
+from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.layout import Placed, layout, leaders
 from sprawl.operations.offsets import EARLIEST, LATEST, known_offsets
 
@@ -53,9 +55,28 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
 async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
     """Lists the bytes of all topics but internal ones, by tier. Raises `ClusterRefusedError`."""
     rows: list[TopicTiers] = []
+    trash = await _trash_bytes(cluster)
     while True:
         path = f"/v1/topic-activity?only=own&first={len(rows)}&limit={_PAGE}"
         page = await cluster.http("GET", path, answer=list[ActiveTopic])
-        rows += [TopicTiers(topic.name, topic.memory_bytes, topic.bytes, topic.bucket_bytes) for topic in page]
+        rows += [
+            TopicTiers(
+                topic.name,
+                topic.memory_bytes,
+                topic.bytes,
+                topic.bucket_bytes,
+                None if trash is None else trash.get(topic.name, 0),
+            )
+            for topic in page
+        ]
         if len(page) < _PAGE:
             return rows
+
+
+async def _trash_bytes(cluster: HttpQueries) -> Mapping[str, int] | None:
+    """Returns None also for a user who may not describe the cluster, and for an old node."""
+    try:
+        backup = await cluster.http("GET", "/v1/backup", answer=ClusterBackup)
+    except ClusterRefusedError:
+        return None
+    return backup.trash_bytes if backup.enabled else {}

@@ -283,12 +283,18 @@ class ReplicaFetcher:
             "%s: truncated %d records from offset %d on, because the leader does not have them", partition, lost, target
         )
         if target < partition.high_watermark:
+            leader_epoch = partition.leader_epoch
+            is_damaged = partition.log.damaged is not None
+            copy = "none, the log is damaged" if is_damaged else await partition.log.truncation.copy_aside(target)
+            if partition.leader_epoch != leader_epoch:
+                return  # the next leader may have the records
             log.error(
-                "%s: committed records from offset %d to %d are lost, because an unclean election chose a leader "
-                "without them",
+                "%s: committed records from offset %d to %d are lost, because an unclean election or an old disk made "
+                "a leader without them. Copy for `sprawl-admin topic import`: %s",
                 partition,
                 target,
                 partition.high_watermark,
+                copy,
             )
         await partition.replica.truncate_to(target)
 

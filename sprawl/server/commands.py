@@ -121,6 +121,13 @@ def start(
     secret_file: Annotated[
         Path | None, typer.Option(help="The cluster's secret, the same file on all machines.", metavar="FILE")
     ] = None,
+    bucket: Annotated[
+        str | None,
+        typer.Option(
+            help="Give each new topic the cloud tier, and the cluster a backup, in s3://, gs://, az:// or a directory.",
+            metavar="URL|DIR",
+        ),
+    ] = None,
     follow: Annotated[
         str | None,
         typer.Option(
@@ -163,7 +170,7 @@ def start(
     `sprawl start --nodes auto --data-dir /var/lib/sprawl --seeds 192.0.2.7:9092 --secret-file cluster.secret`
     """
     if temporary:
-        others = (data_dir, listeners, http, node_id, seeds, secret_file, follow, follow_config)
+        others = (data_dir, listeners, http, node_id, seeds, secret_file, bucket, follow, follow_config)
         if restart or insecure or any(option is not None for option in others):
             fail("--temporary takes only --nodes, --set and --config: it chooses ports and directories itself.", USAGE)
         _run_temporary(nodes or "1", config, set_ or [])
@@ -178,6 +185,7 @@ def start(
         node_id=_text(node_id),
         seeds=",".join(seeds) if seeds else None,
         secret_file=_text(secret_file),
+        bucket=_bucket_url(bucket) if bucket else None,
         follow=follow,
         follow_config=_text(follow_config),
         insecure="true" if insecure else None,
@@ -498,6 +506,10 @@ def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> 
 
     with wrong_usage(ConfigError):
         return load_start(None if file is None else str(file), pairs or (), options)
+
+
+def _bucket_url(place: str) -> str:
+    return place if "://" in place else Path(place).expanduser().resolve().as_uri()
 
 
 def _text(value: object) -> str | None:

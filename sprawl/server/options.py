@@ -44,9 +44,11 @@ KEYS: Final = {
     "secret_file": "sprawl.cluster.secret.file",
     "follow": "sprawl.follow",
     "follow_config": "sprawl.follow.config",
+    "bucket": "sprawl.tier.url",
     "insecure": "sprawl.insecure",
 }
 """The setting for each option of `sprawl start`."""
+_WITH_BUCKET: Final = ("remote.log.storage.system.enable", "log.remote.storage.enable")
 
 
 def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str | None]) -> Loaded:
@@ -56,6 +58,8 @@ def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str
         for name, value in options.items()
         if value is not None
     ]
+    if options.get("bucket"):
+        given += [Setting(key, "true", "--bucket") for key in _WITH_BUCKET]
     load_with = partial(
         load,
         file=None if file is None else (file, read(file)),

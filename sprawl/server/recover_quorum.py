@@ -117,6 +117,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this machine"
     elif plan.obstacles:
         yield "Bucket: not read. Tiered and diskless topics may lack any record that has moved there since that time."
+    yield from plan.defaults.report
     for obstacle in plan.obstacles:
         yield f"Warning: {obstacle}"
     yield (

@@ -25,23 +25,27 @@ anything new was appended in its place.
 from __future__ import annotations
 
 import asyncio
+import posixpath
 from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from sprawl.storage.directories import STRAY
 from sprawl.storage.index import Checkpoint
 from sprawl.storage.log_start_file import begin_reset, finish_reset, forget_tier_start, note_tier_start
 from sprawl.storage.log_state import LogState
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogFiles
-from sprawl.storage.segment import DamagedError, Segment
+from sprawl.storage.segment import DamagedError, Segment, file_name
 from sprawl.storage.syncing import LogSync
 from sprawl.storage.writing import LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.records import BatchHeader
+from sprawl_protocol.records import BatchHeader, read_header
 
 if TYPE_CHECKING:
     from sprawl.storage.log import Log
+
+_ASIDE_BYTES: Final = 4 * 1024 * 1024
 
 
 class Truncation:
@@ -78,6 +82,30 @@ class Truncation:
         else:
             self._state.epochs.truncate_end(target)
         log.truncated()
+
+    async def copy_aside(self, offset: int) -> str:
+        """Copies the records from `offset` on to a directory that `topic import` reads, and returns its path.
+
+        Raises `ApiError`, `OSError`."""
+        log, files, disk = self._log, self._state.files, self._state.disk
+        offset, end = max(offset, log.local_start_offset), log.log_end_offset
+        root, name = posixpath.split(self._state.directory)
+        aside = f"{root}/cut.{log.topic_id.hex}.{log.partition}.{offset}.{self._state.clock.wall_ms()}{STRAY}"
+        path = f"{aside}/{name}"
+        await disk.run(files.make_dirs, path)
+        try:
+            while offset < end:
+                read = await log.reader.read(offset, _ASIDE_BYTES, end)
+                if read.size:
+                    batches = b"".join(read.buffers)
+                    await disk.run(files.write_atomic, f"{path}/{file_name(read_header(batches).base_offset)}", batches)
+                offset = max(read.next_offset, offset + 1)
+            for parent in (aside, root):
+                await disk.run(files.sync_dir, parent)
+        except (ApiError, OSError):
+            await disk.run(files.remove_tree, aside)
+            raise
+        return path
 
     async def reset_to(self, offset: int) -> None:
         """Drops everything: the log is empty, begins and ends at `offset`, and is sound. Raises as `truncate_to`."""

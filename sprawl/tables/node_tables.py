@@ -16,6 +16,7 @@ from uuid import UUID
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.image import MetadataImage, TopicImage
+from sprawl.metadata.settings import while_unconfirmed
 from sprawl.objects.deletion import ConfirmHistory
 from sprawl.objects.errors import StoreError
 from sprawl.runtime import Runtime
@@ -140,7 +141,9 @@ class NodeTables:
     def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
         """Returns the tables of all topics, and the nodes that write them."""
         return {
-            _wanted(topic, own.in_force(self._config())): topic.partitions[0].leader
+            _wanted(topic, while_unconfirmed(own.in_force(self._config()), own, self._config())): topic.partitions[
+                0
+            ].leader
             for topic, own in topics_with_tables(image)
         }
 

@@ -152,6 +152,10 @@ class BackedTopic:
     def diskless(self) -> bool:
         return OwnTopicSettings.parse(self.configs).is_diskless
 
+    @property
+    def is_backed_up(self) -> bool:
+        return bool(self.configs) and OwnTopicSettings.parse(self.configs).in_force(None).is_backed_up
+
     def to_json(self) -> dict[str, Any]:
         return {
             "name": self.name,
@@ -186,6 +190,8 @@ class ClusterBody:
     schema_id_floor: int = 0
     metadata_offset: int | None = None
     """None: a version up to 0.4.0 wrote the section."""
+    defaults: Mapping[str, str] | None = None
+    """See `cluster_defaults`. None also if a version up to 0.5.0 wrote the section."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -196,6 +202,7 @@ class ClusterBody:
             "lost_names": {key: list(names) for key, names in self.lost_names.items()},
             "schema_id_floor": self.schema_id_floor,
             "metadata_offset": self.metadata_offset,
+            "defaults": None if self.defaults is None else dict(self.defaults),
         }
 
     @classmethod
@@ -212,6 +219,7 @@ class ClusterBody:
             {str(key): tuple(map(str, names)) for key, names in fields.get("lost_names", {}).items()},
             int(fields.get("schema_id_floor", 0)),
             None if fields.get("metadata_offset") is None else int(fields["metadata_offset"]),
+            None if fields.get("defaults") is None else _strings(fields["defaults"]),
         )
 
 

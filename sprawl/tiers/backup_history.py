@@ -2,6 +2,7 @@
 
     section    key                        value
     cluster    topic id                   number of partitions
+    cluster    topic id/left out          present while the topic has no backup
     node-N     topic id/partition         committed end of the log
     groups-N   key of an offset's record  value of that record
 
@@ -17,16 +18,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any, Final, NamedTuple, Self
+from uuid import UUID
 
 import msgspec
 
 from sprawl.metadata.image import TopicIdPartition
-from sprawl.tiers.backup import CLUSTER, GROUPS, NODE, Section
+from sprawl.tiers.backup import CLUSTER, GROUPS, NODE, BackedTopic, Section
 
 HISTORY: Final = "history"
 """Field of a section's body. Versions up to 0.4.0 write none."""
 _DENSE_MS: Final = 3_600_000
-_OFFSET_KEYS: Final = (b"\0\0", b"\0\1")
+OFFSET_KEYS: Final = (b"\0\0", b"\0\1")
 """Kafka's versions of the key of a committed offset."""
 _MOST_BYTES: Final = 16 * 1024 * 1024
 
@@ -74,14 +76,20 @@ def log_key(key: TopicIdPartition) -> str:
     return f"{key[0]}/{key[1]}"
 
 
+def left_out_key(topic_id: UUID) -> str:
+    return f"{topic_id}/left out"
+
+
 def values_in(name: str, body: Mapping[str, Any]) -> dict[str, str]:
     """Raises the exceptions of `MALFORMED_JSON`."""
     if name == CLUSTER:
-        return {topic["id"]: str(len(topic["leader_epochs"])) for topic in body["topics"]}
+        topics = list(map(BackedTopic.from_json, body["topics"]))
+        left_out = {left_out_key(topic.id): "" for topic in topics if not topic.is_backed_up}
+        return {str(topic.id): str(len(topic.leader_epochs)) for topic in topics} | left_out
     if name.startswith(NODE):
         return {log_key((topic_id, index)): str(committed) for topic_id, index, _, _, committed in body["logs"]}
     if name.startswith(GROUPS):
-        return {key: value for key, value in body["records"] if base64.b64decode(key).startswith(_OFFSET_KEYS)}
+        return {key: value for key, value in body["records"] if base64.b64decode(key).startswith(OFFSET_KEYS)}
     return {}
 
 

@@ -7,12 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from functools import cached_property
+from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any, Final, TypeVar
 
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.topics import TopicConfig
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.image import SCHEMAS_TOPIC, TopicIdPartition
 from sprawl.objects.errors import MALFORMED_JSON, Corrupt, NotFound
@@ -28,7 +26,6 @@ from sprawl.tiers.backup import (
     SCHEMAS,
     TIER,
     BackedPartition,
-    BackedTopic,
     BadBackup,
     ClusterBody,
     Completeness,
@@ -80,7 +77,7 @@ class Backup:
     def left_out(self) -> list[str]:
         """Returns the topics of users whose uploads are off or delayed."""
         return sorted(
-            topic.name for topic in self.cluster.topics if topic.name not in STATE_TOPICS and not _is_backed_up(topic)
+            topic.name for topic in self.cluster.topics if topic.name not in STATE_TOPICS and not topic.is_backed_up
         )
 
     @property
@@ -90,7 +87,7 @@ class Backup:
         known = [statement for statement in self.complete.values() if statement is not None]
         statements = sorted(known, key=_UNTIL)[-1:]
         for topic in self.cluster.topics:
-            has_records = topic.name not in STATE_TOPICS and _is_backed_up(topic)
+            has_records = topic.name not in STATE_TOPICS and topic.is_backed_up
             for index in range(len(topic.leader_epochs)) if has_records or topic.name in _IN_SECTIONS else ():
                 statement = self.complete.get((topic.id, index))
                 if statement is None or (has_records and topic.id not in statement.topics):
@@ -103,10 +100,6 @@ class Backup:
 
         `stored_ms` is the object's time. Equal times count, because S3 has whole seconds only."""
         return stored_ms >= self.topics_ms
-
-
-def _is_backed_up(topic: BackedTopic) -> bool:
-    return TopicConfig.accepted(topic.configs, BrokerConfig.of({})).is_backed_up
 
 
 async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
@@ -126,6 +119,10 @@ async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
             "not"
         )
     sections = {name: await _section(store, cluster_id, name) for name in names}
+    return await store.in_thread(partial(_joined, cluster_id, sections, names))
+
+
+def _joined(cluster_id: str, sections: Mapping[str, Section], names: Mapping[str, int]) -> Backup:
     cluster = body_of(sections[CLUSTER], ClusterBody.from_json)
     tier: dict[TopicIdPartition, BackedPartition] = {}
     extents: dict[TopicIdPartition, LogExtent] = {}
@@ -211,7 +208,7 @@ async def _section(store: ObjectStore, cluster_id: str, name: str) -> Section:
         raise BadBackup(f"{where} was deleted while it was read. Stop the cluster that uses the bucket") from None
     except Corrupt as problem:
         raise damaged_body(where, problem) from problem
-    section = Section.parse(raw, where)
+    section = await store.in_thread(partial(Section.parse, raw, where))
     if (section.name, section.cluster_id) != (name, cluster_id):
         raise damaged_body(where, ValueError(f"it is {section.name} of cluster {section.cluster_id}"))
     return section

@@ -25,6 +25,7 @@ from crc32c import crc32c
 from sprawl.controller.wanted_replicas import former_replicas_of
 from sprawl.metadata.cluster_state import RESTORED_SETTINGS, lost_names, schema_id_floor, verbatim_records
 from sprawl.metadata.image import METADATA_TOPIC, SCHEMAS_TOPIC, ConfigKind, MetadataImage, TopicIdPartition, TopicImage
+from sprawl.metadata.kept_settings import cluster_defaults
 from sprawl.metadata.records import encode
 from sprawl.objects.errors import Corrupt, ForeignBucket, NotFound, PreconditionFailed, StoreError, StoreUnavailable
 from sprawl.objects.streaming import list_all
@@ -119,7 +120,7 @@ def _same(first: object, second: object) -> bool:
 
 
 def _besides_topics(image: MetadataImage) -> tuple[object, ...]:
-    return image.configs, image.security, image.features
+    return image.configs, image.security, image.features, image.brokers
 
 
 def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
@@ -156,6 +157,7 @@ def cluster_body(image: MetadataImage) -> ClusterBody:
         lost_names(image),
         schema_id_floor(image),
         image.offset,
+        cluster_defaults(image),
     )
 
 
@@ -436,7 +438,7 @@ class Backups:
     ) -> tuple[bytes, SectionHistory]:
         """Runs in a thread. A node remembers the logs that it has led, as long as their topics exist."""
         body = due.body()
-        topic_ids = set(map(str, image.topics_by_id)) if due.name == self._own_section else ()
+        topic_ids = set(map(str, image.topics_by_id)) if due.name in (self._own_section, CLUSTER) else ()
         history = history.then(time_ms, values_in(due.name, body), lambda key: key.partition("/")[0] in topic_ids)
         if history.encoded:
             body[HISTORY] = history.encoded

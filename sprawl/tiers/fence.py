@@ -81,8 +81,8 @@ class BucketFence:
         self._confirmed_at = -math.inf
         self._stamped_at = -math.inf
         self._marker: Marker | None = None
-        self.marker_lost_ms: int | None = None
-        """Time at which this node found that another program had deleted the marker."""
+        self.marker_lost_at = -math.inf
+        """Monotonic time at which this node found that another program had deleted the marker."""
 
     async def before_claim(self, former: Collection[str] = ()) -> None:
         """Refuses a bucket that has lost its marker, but has the backup of another cluster.
@@ -99,7 +99,7 @@ class BucketFence:
             )
         if owner:
             await self._compare_backup()
-            self.marker_lost_ms = self._clock.wall_ms()
+            self.marker_lost_at = self._clock.monotonic()
             log.error("%s in %s was deleted; writing it again. Look for a lifecycle rule", MARKER, self._store.url)
 
     async def confirm(self) -> None:

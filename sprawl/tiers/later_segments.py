@@ -14,6 +14,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Final
 
 from crc32c import crc32c
@@ -44,7 +45,7 @@ async def find_later_segments(store: ObjectStore, backup: Backup, listed: Mappin
     """`listed`: all objects below `topics/`. Raises `StoreError`."""
     damages: dict[str, str] = {}
     uploaded: dict[TopicIdPartition, list[Manifest]] = defaultdict(list)
-    candidates = _candidates(backup, listed)
+    candidates = await store.in_thread(partial(_candidates, backup, listed))
     for at in range(0, len(candidates), _AT_ONCE):
         keys = candidates[at : at + _AT_ONCE]
         for key, read in zip(keys, await asyncio.gather(*(_read(store, key) for key in keys)), strict=True):

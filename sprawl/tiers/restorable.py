@@ -64,7 +64,9 @@ async def read_restorable(
     grown = _grown_topics(backup, [*later.backup.tier, *backup.extents, *left, *last_partitions])
     topics = tuple(grown.get(topic.id, topic) for topic in backup.cluster.topics)
     completed = replace(later.backup, cluster=replace(backup.cluster, topics=topics))
-    plan = plan_restore(completed, {key: listed.size for key, listed in segments.items()}, left)
+    plan = await store.in_thread(
+        lambda: plan_restore(completed, {key: listed.size for key, listed in segments.items()}, left)
+    )
     gaps = tuple(
         RestoreGap(
             (topic.topic.id, partition.index), f"{topic.topic.name}-{partition.index}", loss, topic.topic.diskless

@@ -33,6 +33,7 @@ from sprawl.metadata.image import (
     TopicIdPartition,
     TopicImage,
 )
+from sprawl.metadata.kept_settings import InheritedDefaults
 from sprawl.metadata.own_settings import setting_records
 from sprawl.metadata.records import (
     MetadataRecord,
@@ -158,13 +159,15 @@ def restored_settings(plan: RestorePlan) -> TopicAdmission:
         for resource, settings in resources.items()
         for record in setting_records(ConfigKind(kind), resource, settings)
     ]
+    defaults = InheritedDefaults.of(cluster.defaults)
+    records += defaults.records
     topics = [restored.topic for restored in plan.topics]
     topics += [topic for topic in cluster.topics if topic.name == OFFSETS_TOPIC]
     shapes = {topic.name: _shape(topic.name, len(topic.leader_epochs), topic.replicas) for topic in topics}
     shapes[TIER_TOPIC] = _shape(TIER_TOPIC, PARTITIONS, _REPLICAS)
     image = apply(MetadataImage(plan.backup.cluster_id, topics=shapes), records, offset=0)
     admission = admit_restored(image, {TIER_TOPIC: CONFIGS} | {topic.name: topic.configs for topic in topics})
-    return replace(admission, records=records + admission.records)
+    return TopicAdmission(records + admission.records, [*defaults.report, *admission.report])
 
 
 def _shape(name: str, partitions: int, replicas: int) -> TopicImage:

@@ -22,7 +22,7 @@ from sprawl.runtime import Buffer
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.segment import size_at
 from sprawl.tiers.backup import CLUSTER, NODE, BackedSegment, BackedTopic
-from sprawl.tiers.backup_history import log_key
+from sprawl.tiers.backup_history import left_out_key, log_key
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.restorable import read_manifest
@@ -49,10 +49,27 @@ def find_moment(plan: RestorePlan, *, has_journals: bool) -> RestoreMoment | Non
     margin_ms = _CLOCKS_DIFFER_MS * (sum(name.startswith(NODE) for name in backup.histories) > 1)
     moments = (
         RestoreMoment(max(_complete_until(backup, topic, partition) - margin_ms, 0), f"{topic.name}-{partition.index}")
-        for topic, partition in _partitions(plan, backup.left_out)
+        for topic, partition in _partitions(plan, topics_without_backup(plan))
         if not (topic.diskless and has_journals and not partition.losses)
     )
     return min(moments, default=None)
+
+
+def topics_without_backup(plan: RestorePlan) -> list[str]:
+    """Includes topics that got their backup later, and whose first upload is unfinished.
+
+    They were last complete when they were empty. That moment would make all groups repeat all their work."""
+    backup = plan.backup
+    names = set(backup.left_out)
+    for topic, partition in _partitions(plan, names):
+        seen = backup.histories[CLUSTER].of(left_out_key(topic.id))
+        left_out_until = max((time_ms for time_ms, value in seen if value is not None), default=0)
+        ends_then = (
+            end for time_ms, end in _committed_ends(backup, (topic.id, partition.index)) if time_ms <= left_out_until
+        )
+        if max(ends_then, default=0) > _first_lost(partition):
+            names.add(topic.name)
+    return sorted(names)
 
 
 def _partitions(plan: RestorePlan, left_out: Iterable[str] = ()) -> Iterator[tuple[BackedTopic, RestoredPartition]]:
@@ -60,11 +77,15 @@ def _partitions(plan: RestorePlan, left_out: Iterable[str] = ()) -> Iterator[tup
     return ((each.topic, part) for each in plan.topics if each.topic.name not in skipped for part in each.partitions)
 
 
-def _complete_until(backup: Backup, topic: BackedTopic, partition: RestoredPartition) -> int:
-    key = (topic.id, partition.index)
+def _first_lost(partition: RestoredPartition) -> int:
     undecided = () if partition.left is None else partition.left.undecided.values()
     at_the_end = (loss.start for loss in partition.losses if loss.end >= partition.end)
-    first_lost = min([partition.end, *at_the_end, *(offsets.start for offsets in undecided)])
+    return min([partition.end, *at_the_end, *(offsets.start for offsets in undecided)])
+
+
+def _complete_until(backup: Backup, topic: BackedTopic, partition: RestoredPartition) -> int:
+    key = (topic.id, partition.index)
+    first_lost = _first_lost(partition)
     times = [time_ms for time_ms, committed in _committed_ends(backup, key) if committed <= first_lost]
     counts = backup.histories[CLUSTER].of(str(topic.id))
     times += [time_ms for time_ms, count in counts if int(count or 0) <= partition.index]
@@ -153,11 +174,11 @@ async def _read_segment(
         if backed.end_offset <= late.since or not has_markers:
             late.skip_to(backed.end_offset, producers)
             return
-    async for batches in _whole_batches(stream(store, object_name(*key, backed.segment) + LOG, crc32c=manifest.crc32c)):
+    async for batches in whole_batches(stream(store, object_name(*key, backed.segment) + LOG, crc32c=manifest.crc32c)):
         late.take(batches, backed.end_offset)
 
 
-async def _whole_batches(pieces: AsyncIterator[Buffer]) -> AsyncIterator[bytes]:
+async def whole_batches(pieces: AsyncIterator[Buffer]) -> AsyncIterator[bytes]:
     rest = b""
     async for piece in pieces:
         rest, end = rest + bytes(piece), 0

@@ -10,6 +10,7 @@ import asyncio
 import logging
 from asyncio.tasks import sleep
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final
 from uuid import UUID
 
@@ -28,7 +29,7 @@ from sprawl.metadata.recoveries import last_recovery_id, recoveries_of
 from sprawl.objects.directory import Directory
 from sprawl.objects.errors import ForeignBucket, StoreError, StoreUnavailable
 from sprawl.objects.opening import OpenStore, open_store
-from sprawl.objects.probe import probe
+from sprawl.objects.probe import MARKER, probe
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.partitions.manager import PartitionManager
@@ -55,6 +56,7 @@ from sprawl.tiers.hot_segments import HotSegmentCache, HotSegments
 from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.owned_partitions import OwnedPartitions
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.tiers.rehearsal import RestoreRehearsals
 from sprawl.tiers.scrubber import TierScrubber
 from sprawl.tiers.second_region import SecondRegion
 from sprawl.tiers.segment_repair import DamagedSegments, NoteEvent, TierSegmentRepair
@@ -70,6 +72,7 @@ _SHORT_PROBE_PAUSE: Final = 2.0
 """Diskless topics wait for a store that is back."""
 _LAST_BACKUP_SECONDS: Final = 2.0
 _LEAST_BACKUP_SECONDS: Final = 0.25
+_LOST_MARKER_SECONDS: Final = 86_400.0
 _MONTH: Final = 30 * 86_400
 _PLACED_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
@@ -129,6 +132,9 @@ class TierService:
         self._store = store
         self._stamps = stamps if config.sprawl_tier_url and not config.sprawl_diskless_node else None
         self.fence = BucketFence(store, quorum, self._stamps, runtime.clock)
+        self._rehearsals = RestoreRehearsals(store, runtime, quorum)
+        self._refusal = ""
+        """The reason why the bucket is not this cluster's."""
         self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
@@ -245,6 +251,20 @@ class TierService:
         return self._ages.of_node(self.backup_age)
 
     @property
+    def report(self) -> NodeBackup:
+        """Adds to `backup` what this node has seen in the bucket."""
+        now, worked_at = self._runtime.clock.monotonic(), self._rehearsals.worked_at
+        problems = (self._refusal,) if self._refusal else self._rehearsals.problems
+        if now - self.fence.marker_lost_at < _LOST_MARKER_SECONDS:
+            problems += (f"another program has deleted {MARKER}, and the cluster has written it again",)
+        return replace(
+            self.backup,
+            rehearsed_seconds=None if worked_at is None or self._refusal else now - worked_at,
+            problems=problems,
+            trash_bytes=None if self._trash_keeper is None else self._trash_keeper.bytes_by_topic,
+        )
+
+    @property
     def cached_bytes(self) -> int:
         return 0 if self._cache is None else self._cache.disk_bytes
 
@@ -270,6 +290,7 @@ class TierService:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._topic.run())
             tasks.create_task(self._ages.run())
+            tasks.create_task(self._rehearsals.run())
             tasks.create_task(self._condensing().run())
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
@@ -355,8 +376,10 @@ class TierService:
                 )
                 await self.fence.confirm()
                 self._probed_store.set()
+                self._refusal = ""
                 return
             except StoreError as problem:
+                self._refusal = str(problem) if isinstance(problem, ForeignBucket) else self._refusal
                 log.error("cloud tier: the store is not usable, retrying: %s", problem)
                 pause = _SHORT_PROBE_PAUSE if isinstance(problem, StoreUnavailable) else _PROBE_PAUSE
                 await sleep(pause * (0.5 + self._runtime.rng.random()))

@@ -94,7 +94,7 @@ class TrashKeeper:
             if note.segment_id not in of_former_cluster and not await self._is_used(note):
                 await self._trash.erase(note.name)
                 sizes[note.topic_id] -= note.size
-        self.bytes_by_topic = sizes
+        self.bytes_by_topic = dict(+sizes)
 
     def _keeps(self, key: TopicIdPartition, led: Container[TopicIdPartition]) -> bool:
         return key in led or (self._image().partition(*key) is None and self._bucket.topic.led_here(*key))

@@ -87,6 +87,9 @@ leaveSeconds: 21600
 # The name of a pod. Adds the pod RELEASE-recovery with its volume (docs/inside/containers.md#a-lost-majority).
 recoveryOf: ""
 
+# Such as s3://bucket/prefix. Gives each new topic the cloud tier, and the cluster a backup (docs/tiers.md).
+bucket: ""
+
 # Further environment variables of the nodes, such as OTEL_EXPORTER_OTLP_ENDPOINT, and secrets or config maps with
 # variables, such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the cloud tier.
 env: []

@@ -1,18 +1,31 @@
-"""`sprawl-admin tier ...`: lists, verifies and releases the contents of the cloud tier."""
+"""`sprawl-admin tier ...`: lists, verifies, undeletes and releases the contents of the cloud tier."""
 
 from __future__ import annotations
 
 import math
 from datetime import UTC, datetime
+from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, byte_progress, listed, show, show_rows
+from sprawl.admin.errors import fail_by
+from sprawl.admin.options import (
+    NodeTarget,
+    OutputOption,
+    Watch,
+    Yes,
+    byte_progress,
+    listed,
+    numbers_in,
+    show,
+    show_rows,
+)
 from sprawl.admin.output import Cells, flat_rows, for_people
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
-from sprawl.contract.tiers import BucketSummary, TierFinding
+from sprawl.contract.tiers import BucketSummary, TierFinding, TrashReason
 from sprawl.contract.topics import TopicTiers
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
@@ -25,6 +38,12 @@ if TYPE_CHECKING:
 app = typer.Typer()
 
 _SETTING: Final = "sprawl.tier.url"
+_KEEPING_ALL: Final = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "max.message.bytes": str(2**31 - 1),
+}
 _From = Annotated[str, typer.Option("--from", help="URL of the bucket. Default: from the cluster.", metavar="URL")]
 
 
@@ -39,7 +58,7 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 
 @app.command("usage")
 def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = None) -> None:
-    """List each topic's bytes in memory, on disk and in the bucket, without the copies of followers.
+    """List each topic's bytes in memory, on disk, in the bucket and in its trash, without the copies of followers.
 
     Example: `sprawl-admin tier usage`
     """
@@ -109,6 +128,76 @@ def tier_verify(
         raise typer.Exit(UNHEALTHY)
 
 
+@app.command("trash")
+def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) -> None:
+    """List deleted records that the bucket still has, with the reason, and the time at which they go for good.
+
+    Example: `sprawl-admin tier trash --from s3://bucket/prefix`
+    """
+    from sprawl.admin.tier_access import in_store
+    from sprawl.tiers.trash_reading import read_trash, trash_rows
+
+    show_rows(trash_rows(in_store(from_ or run(where, _url), lambda store, _: read_trash(store))), output)
+
+
+@app.command("undelete")
+def tier_undelete(
+    where: Target,
+    topic: Annotated[str, typer.Argument(help="Name or id of the topic, as `tier trash` lists it.")],
+    name: Annotated[
+        str, typer.Option("--as", help="Name of the new topic. Default: TOPIC-undeleted.", metavar="NAME")
+    ] = "",
+    partitions: Annotated[
+        str, typer.Option("--partitions", help="Only these partitions. Default: all.", metavar="N[,N...]")
+    ] = "",
+    reason: Annotated[TrashReason | None, typer.Option("--reason", help="Only segments with this reason.")] = None,
+    from_: _From = "",
+    yes: Yes = False,
+    output: OutputOption = None,
+) -> None:
+    """Bring a topic's records back from the bucket's trash, with their offsets, as a new topic without retention.
+
+    The records pass through the temporary directory (TMPDIR). The bucket may be that of a lost cluster.
+
+    Example: `sprawl-admin tier undelete orders --from s3://bucket/prefix --yes`
+    """
+    from sprawl.admin.tier_access import in_store
+    from sprawl.admin.tier_undelete import download, notes_of_topic
+    from sprawl.admin.topic_import import ImportRequest, examined, imported
+    from sprawl.tiers.trash_reading import read_trash, trash_rows
+
+    url = from_ or run(where, _url)
+    name = name or f"{topic}-undeleted"
+    indexes = numbers_in(partitions, "partitions are numbers: --partitions 0,1")
+    try:
+        notes = notes_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
+        show_rows(trash_rows(notes), output)
+        if not yes:
+            typer.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
+            return
+        count = max(max(note.partitions, note.partition + 1) for note in notes)
+        request = ImportRequest(name, count, replicas=-1, settings=_KEEPING_ALL, accept_loss=False)
+        with TemporaryDirectory(prefix="sprawl-undelete-") as directory:
+            with byte_progress("reading", sum(note.size for note in notes)) as update:
+                logs = in_store(
+                    url, lambda store, _: download(store, notes, Path(directory), lambda size: update(advance=size))
+                )
+            sources = examined(logs, request, lambda _: None)
+            with byte_progress("writing", sum(source.found.bytes for source in sources)) as update:
+                rows = run(
+                    where,
+                    lambda session: imported(
+                        session, sources, request, lambda size: update(advance=size), execute=True
+                    ),
+                    once=True,
+                )
+    except ClusterRefusedError as problem:
+        fail_by(problem)
+    typer.echo(f"{sum(row.records for row in rows)} records are back in the topic {name}", err=True)
+    if undecided := sum(row.undecided for row in rows):
+        typer.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
+
+
 @app.command("release")
 def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: OutputOption = None) -> None:
     """List the objects that are kept since a recovery or a restore, and let the cluster delete them.
@@ -122,7 +211,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
 
     kept = in_store(from_ or run(where, _url), lambda store, _: release_former_objects(store, execute=yes))
     show_rows(kept, output)
-    sweep = "the cluster deletes released objects at its next sweep, within two hours by default"
+    sweep = "the cluster moves released objects to the trash at its next sweep, within two hours by default"
     done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete them"
     typer.echo(done if kept else f"no objects of a former cluster wait for a release; {sweep}", err=True)
 

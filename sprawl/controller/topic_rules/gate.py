@@ -12,12 +12,13 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.definitions import canonical
+from sprawl.config.definitions import attribute, canonical
 from sprawl.config.delays import DELIVER_AFTER, DELIVER_TO
 from sprawl.config.topics import TOPIC_DEFINITIONS, TopicConfig, parse_topic_setting
 from sprawl.controller.topic_rules import all_topics, delays, diskless, mirrors, tables, tiered
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
 from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.metadata.kept_settings import defaults_by_broker
 from sprawl.metadata.own_settings import (
     OwnTopicSettings,
     changes_between,
@@ -83,7 +84,27 @@ def admit_restored(image: MetadataImage, settings: Mapping[str, Mapping[str, str
 
 
 def violations(topic: JudgedTopic) -> list[RuleViolation]:
-    return [violation for rules in _OF_STATES for violation in rules(topic)]
+    by_key = {
+        violation.key: violation for seen in _on_each_broker(topic) for rules in _OF_STATES for violation in rules(seen)
+    }
+    return list(by_key.values())
+
+
+def _on_each_broker(topic: JudgedTopic) -> Iterator[JudgedTopic]:
+    """Yields the topic also with the defaults of other brokers, where their start settings differ."""
+    yield topic
+    brokers = list(defaults_by_broker(topic.image).values())
+    if topic.own.linked.is_mirror or all(defaults == brokers[0] for defaults in brokers):
+        return
+    differing = {name for name, value in brokers[0].items() if any(defaults[name] != value for defaults in brokers)}
+    inherited = {
+        attribute(name): synonym.name
+        for name, definition in TOPIC_DEFINITIONS.items()
+        for synonym in definition.synonyms
+        if synonym.name in differing and name not in topic.own
+    }
+    for defaults in brokers:
+        yield replace(topic, config=replace(topic.config, **{key: defaults[name] for key, name in inherited.items()}))
 
 
 def _new_violations(before: JudgedTopic | None, after: JudgedTopic | None, by: Actor) -> Iterator[RuleViolation]:
@@ -105,7 +126,12 @@ def _reported(violation: RuleViolation) -> str:
 
 def settings_to_keep(topic: JudgedTopic) -> dict[str, str]:
     """Returns the settings that stay if a client resets all. Otherwise tools that set one value would fail."""
-    kept = {*mirrors.kept_names(topic.own), *delays.kept_names(topic.own), *diskless.kept_names(topic.own)}
+    kept = {
+        *mirrors.kept_names(topic.own),
+        *delays.kept_names(topic.own),
+        *diskless.kept_names(topic.own),
+        *tiered.kept_names(topic),
+    }
     return {name: text for name, text in topic.own.stored_text.items() if name in kept}
 
 

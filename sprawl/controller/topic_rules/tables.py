@@ -9,6 +9,7 @@ from sprawl.config.tables import TABLE_MODE, can_write_tables
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
 from sprawl.extras import install_advice
 from sprawl.metadata.capabilities import Capability
+from sprawl.metadata.kept_settings import kept_settings
 
 _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
 
@@ -29,9 +30,12 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
 def _why_no_table(topic: JudgedTopic) -> str:
     if topic.is_internal:
         return "internal topics have no tables."
-    if not can_write_tables():
+    nodes = kept_settings(topic.image).values()
+    if not can_write_tables() or not all(node.writes_tables for node in nodes):
         return f"it needs an extra on every node: {install_advice('tables')}."
-    if topic.broker.seeds and not topic.broker.table_url:
+    if (topic.broker.seeds and not topic.broker.table_url) or (
+        len(nodes) > 1 and not all(node.tables for node in nodes)
+    ):
         return "several nodes need a common place for tables: set sprawl.table.url on every node."
     return ""
 

@@ -2,10 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from typing import Final
 
 from sprawl.config.topics import TopicConfig
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation
+from sprawl.metadata.cluster_state import STATE_TOPICS
+from sprawl.metadata.kept_settings import brokers_without_tier, defaults_by_broker
+
+_ENABLE: Final = "remote.storage.enable"
+
+
+def initial_settings(topic: JudgedTopic) -> Mapping[str, str]:
+    """Returns the settings that a new topic gets unless it names them, so that its kind never depends on a default."""
+    may_be_tiered = topic.name not in STATE_TOPICS and not topic.own.delivers_to
+    return {_ENABLE: "true"} if may_be_tiered and _is_default(topic) else {}
+
+
+def kept_names(topic: JudgedTopic) -> set[str]:
+    return {_ENABLE} if _is_default(topic) else set()
+
+
+def _is_default(topic: JudgedTopic) -> bool:
+    is_wanted = any(defaults["log.remote.storage.enable"] for defaults in defaults_by_broker(topic.image).values())
+    return is_wanted and topic.broker.remote_log_storage_system_enable and not brokers_without_tier(topic.image)
 
 
 def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
@@ -19,6 +39,12 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
             "no tier",
             "Tiered storage is disabled in the broker: remote.storage.enable needs "
             "remote.log.storage.system.enable=true, and sprawl.tier.url, on every node.",
+        )
+    elif unable := brokers_without_tier(topic.image):
+        yield RuleViolation(
+            "no tier",
+            f"Broker {', '.join(map(str, unable))} has no cloud tier: start it with the same --bucket or tier settings "
+            "as the others, or unregister it.",
         )
     if config.deletes:
         yield from _above(config, "local.retention.ms", "retention.ms", config.retention_ms)

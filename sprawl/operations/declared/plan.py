@@ -123,13 +123,15 @@ def _topic_steps(name: str, wanted: DeclaredTopic, present: DeclaredTopic | None
             DeclaredKind.TOPIC, name, present.replicas, wanted.replicas, wanted.replicas < present.most_replicas
         )
     yield from _settings_steps(
-        DeclaredKind.TOPIC, name, {**_implied(present.settings), **wanted.settings}, present.settings
+        DeclaredKind.TOPIC, name, {**_implied(present.settings, wanted.settings), **wanted.settings}, present.settings
     )
 
 
-def _implied(present: Settings) -> Settings:
+def _implied(present: Settings, wanted: Settings) -> Settings:
     """Returns the settings that the cluster has added for this kind of topic. A file need not list them."""
     implied = dict(DELAY_TOPIC_SETTINGS) if DELIVER_TO in present else {}
+    if "remote.log.delete.on.disable" not in wanted:  # without it, no topic can leave the tier
+        implied["remote.storage.enable"] = "true"
     if present.get("diskless.enable") == "true":
         implied |= _DISKLESS_SETTINGS
     return {key: text for key, text in implied.items() if present.get(key) == text}

@@ -10,6 +10,7 @@ from sprawl.contract.diagnosis import (
     Finding,
     Level,
 )
+from sprawl.contract.loads import AT_RISK_STEP, rehearsal_text
 from sprawl.operations.doctor.facts import Facts
 from sprawl.operations.doctor.kinds import (
     ProblemKind,
@@ -18,6 +19,9 @@ from sprawl.operations.doctor.kinds import (
 from sprawl.runtime.durations import duration_text
 
 BACKUP_AGE: Final = ProblemKind("backup-age", DoctorCheck.BACKUP, Level.UNKNOWN, "tiers.md#the-age-of-the-backup")
+BACKUP_AT_RISK: Final = ProblemKind(
+    "backup-at-risk", DoctorCheck.BACKUP, Level.WARNING, "tiers.md#the-backup-is-read-each-hour"
+)
 NOT_BACKED_UP: Final = ProblemKind("not-backed-up", DoctorCheck.BACKUP, Level.ADVICE, BACKUP_AGE.page)
 
 
@@ -33,7 +37,12 @@ def check_backup(facts: Facts) -> Iterator[Finding]:
     if backup.overdue:
         level, cause = Level.WARNING, f"{cause}. The bucket is further behind than sprawl.tier.backup.age.ms allows"
     step = "if this lasts, look for errors of the store in the brokers' logs, and for a hanging transaction"
-    yield BACKUP_AGE.about([], cause, None if level is Level.OK else step, level=level)
+    rehearsal = rehearsal_text(backup.rehearsed_seconds)
+    if backup.problems:
+        risk = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}. {rehearsal}"
+        yield BACKUP_AT_RISK.about([], risk, AT_RISK_STEP, "sprawl-admin tier verify")
+    if level is not Level.OK or not backup.problems:
+        yield BACKUP_AGE.about([], f"{cause}. {rehearsal}", None if level is Level.OK else step, level=level)
     if topics := backup.topics_without_backup:
         cause = "not in the backup, because the cloud tier is off, or its uploads are off or delayed"
         command = f"sprawl-admin config alter topic {topics[0]} --set remote.storage.enable=true"

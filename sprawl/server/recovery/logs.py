@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import pairwise
 from typing import Final
 
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition, Survivors, surviving_partitions
+from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, MetadataImage, TopicIdPartition
 from sprawl.metadata.own_settings import topic_settings
 from sprawl.operations.restored_groups import restore_groups
@@ -20,13 +21,15 @@ from sprawl.server.recovery.stopped_nodes import StoppedNode
 from sprawl.storage.log import Log
 from sprawl.storage.producers import ProducerStates
 from sprawl.tiers.archiver import divergence
+from sprawl.tiers.backup_history import OFFSET_KEYS
 from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.restorable import read_manifest
 from sprawl.tiers.restore import OFFSETS_TOPIC, without_open_transactions
 from sprawl.tiers.restore_directory import append_records, fill_with_batches
 from sprawl.tiers.restore_moment import find_moment
 from sprawl.tiers.topic import catalogs_in, partition_of
-from sprawl_protocol.records import headers
+from sprawl_protocol.records import headers, records_of
+from sprawl_protocol.transaction_markers import read_marker
 
 _READ_BYTES: Final = 1024 * 1024
 _ANY_OFFSET: Final = 2**62
@@ -40,6 +43,8 @@ class _SurvivingLog:
     end: int = 0
     catalogs: Mapping[TopicIdPartition, Catalog] = field(default_factory=dict)
     """The content, for a partition of the tier's topic."""
+    keys: Set[bytes] = frozenset()
+    """The keys that have a value, for a partition of committed offsets."""
 
     @property
     def position(self) -> tuple[int, int]:
@@ -89,6 +94,7 @@ class RecoveredLogs:
         if self._bucket is not None:
             self._take_schemas(self._bucket)
             self._name_shorter_logs(self._bucket)
+            self._take_log_starts(self._bucket)
             self._take_offsets(self._bucket)
 
     async def _read_logs(self, nodes: Mapping[int, StoppedNode], survivors: Survivors) -> None:
@@ -101,14 +107,13 @@ class RecoveredLogs:
         for node_id, node in nodes.items():
             async for key, log in node.open_logs(self._image, [key for key in holders if node_id in holders[key]]):
                 catalogs = await catalogs_in(log) if log.topic == TIER_TOPIC and log.damaged is None else {}
+                keys = await _live_keys(log) if log.topic == OFFSETS_TOPIC else frozenset()
                 self._logs[key][node_id] = _SurvivingLog(
-                    log.epochs.entries, log.log_start_offset, log.local_start_offset, log.log_end_offset, catalogs
+                    log.epochs.entries, log.log_start_offset, log.local_start_offset, log.log_end_offset, catalogs, keys
                 )
-                offset = log.local_start_offset
-                while log.topic == SCHEMAS_TOPIC and log.damaged is None and offset < log.log_end_offset:
-                    read = await log.reader.read(offset, _READ_BYTES, log.log_end_offset)
-                    self.highest_schema_id = max(self.highest_schema_id, highest_schema_id(b"".join(read.buffers)))
-                    offset = max(read.next_offset, offset + 1)
+                if log.topic == SCHEMAS_TOPIC:
+                    async for batches in _batches_in(log):
+                        self.highest_schema_id = max(self.highest_schema_id, highest_schema_id(batches))
 
     def _of_topic(self, name: str) -> list[SurvivingPartition]:
         return [part for part in self.partitions.values() if part.topic.name == name]
@@ -196,10 +201,21 @@ class RecoveredLogs:
                 if node_id in part.eligible and log.end < extent.committed:
                     self.partitions[key] = replace(part.ending_at(log.end), eligible=(node_id,))
 
+    def _take_log_starts(self, bucket: SurvivingBucket) -> None:
+        """Keeps trimmed records from returning."""
+        for key, part in list(self.partitions.items()):
+            if part.topic.name in STATE_TOPICS or key in self.amendments or not self._logs[key]:
+                continue
+            node_id, log = self._best_here(part)
+            start = bucket.log_start(key)
+            if node_id in part.eligible and start > log.start:
+                self._amend(part.ending_at(start) if start > log.end else part, partial(_begin_at, start=start))
+
     def _take_offsets(self, bucket: SurvivingBucket) -> None:
-        """Fills lost partitions as a restore does. A surviving one stays, because it fits the surviving records."""
-        lost = [part for part in self._of_topic(OFFSETS_TOPIC) if part.fate is PartitionFate.NO_REPLICA]
-        if not lost:
+        """Adds the offsets that the survivors lack, as a restore would have them. Their own offsets stay, because these
+        fit the surviving records."""
+        behind = [part for part in self._of_topic(OFFSETS_TOPIC) if self._may_lack_offsets(part, bucket)]
+        if not behind:
             return
         logs = {
             (part.topic.name, part.index): range(
@@ -210,6 +226,53 @@ class RecoveredLogs:
         moment = find_moment(bucket.contents.plan, has_journals=bucket.contents.has_journals)
         moment_ms = None if moment is None else moment.time_ms
         groups = restore_groups(bucket.backup, logs, moment_ms, self._runtime.clock.wall_ms())
-        for part in lost:
-            if records := groups.records.get(part.index):
-                self._append(part.ending_at(len(records), from_bucket=len(records)), records)
+        for part in behind:
+            _, log = self._best_here(part)
+            records = groups.records.get(part.index, [])
+            if self._logs[part.key]:
+                records = [
+                    (key, value) for key, value in records if key.startswith(OFFSET_KEYS) and key not in log.keys
+                ]
+            if records:
+                self._append(part.ending_at(log.end + len(records), from_bucket=len(records)), records)
+
+    def _may_lack_offsets(self, part: SurvivingPartition, bucket: SurvivingBucket) -> bool:
+        """The offsets may be newer than the backup's end of their log, so the metadata counts too."""
+        if part.fate is PartitionFate.NO_REPLICA:
+            return True
+        went_on = part.fate is not PartitionFate.COMPLETE or bucket.position > (self._image.epoch, self._image.offset)
+        return went_on and bool(self._logs[part.key]) and self._best_here(part)[0] in part.eligible
+
+
+async def _batches_in(log: Log) -> AsyncIterator[bytes]:
+    offset = max(log.local_start_offset, log.log_start_offset)
+    while log.damaged is None and offset < log.log_end_offset:
+        read = await log.reader.read(offset, _READ_BYTES, log.log_end_offset)
+        yield b"".join(read.buffers)
+        offset = max(read.next_offset, offset + 1)
+
+
+async def _live_keys(log: Log) -> frozenset[bytes]:
+    """Leaves out the records of aborted and open transactions."""
+    has_value: dict[bytes, bool] = {}
+    pending = defaultdict[int, dict[bytes, bool]](dict)
+    async for batches in _batches_in(log):
+        for position, header in headers(batches):
+            if header.is_control:
+                decided = pending.pop(header.producer_id, {})
+                if (marker := read_marker(batches, position, header)) is not None and marker.commit:
+                    has_value |= decided
+            else:
+                written = pending[header.producer_id] if header.is_transactional else has_value
+                written.update(
+                    (bytes(record.key or b""), record.value is not None) for record in records_of(batches, position)
+                )
+    return frozenset(key for key, is_live in has_value.items() if is_live)
+
+
+async def _begin_at(log: Log, start: int) -> None:
+    if start > log.log_end_offset:
+        await log.truncation.reset_to(start)
+    else:
+        log.start.advance(start)
+        await log.start.until_stored()

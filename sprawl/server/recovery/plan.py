@@ -24,11 +24,13 @@ from sprawl.controller.survivors import (
     recovered_image,
 )
 from sprawl.metadata.addresses import peer_address
+from sprawl.metadata.delta import apply
 from sprawl.metadata.image import (
     TIER_TOPIC,
     MetadataImage,
     TopicIdPartition,
 )
+from sprawl.metadata.kept_settings import InheritedDefaults, cluster_defaults, defaults_by_broker
 from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
 from sprawl.metadata.snapshots import Snapshot
 from sprawl.metadata.voters import Address, ReplicaKey, Voters
@@ -69,6 +71,14 @@ class RecoveryPlan:
     @property
     def partitions(self) -> list[SurvivingPartition]:
         return list(self.logs.partitions.values())
+
+    @property
+    def defaults(self) -> InheritedDefaults:
+        if self.bucket is None:
+            return InheritedDefaults({}, [])
+        is_newer = self.bucket.is_newer_than(self.image, self.heard_ms)
+        former = self.bucket.backup.cluster.defaults if is_newer else cluster_defaults(self.image)
+        return InheritedDefaults.of(former, defaults_by_broker(self.image).values())
 
     def with_fate(self, fate: PartitionFate) -> list[SurvivingPartition]:
         return [part for part in self.partitions if part.fate is fate]
@@ -175,7 +185,8 @@ async def recover(runtime: Runtime, plan: RecoveryPlan) -> str:
         schema_id, reached = max(schema_id, bucket.backup.cluster.schema_id_floor), bucket.position
         if other := bucket.other_recovery(plan.image):
             schema_id = above_lost_schemas(schema_id, other)
-    image = recovered_image(plan.image, plan.nodes.keys(), plan.lost, plan.partitions, recovery, schema_id, reached)
+    image = apply(plan.image, plan.defaults.records, offset=plan.image.offset, epoch=plan.image.epoch)
+    image = recovered_image(image, plan.nodes.keys(), plan.lost, plan.partitions, recovery, schema_id, reached)
     for node_id, node in plan.nodes.items():
         node.bar_start(image.epoch)
         own = [key for key, amendment in logs.amendments.items() if amendment.node_id == node_id]

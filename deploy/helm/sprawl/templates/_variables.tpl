@@ -42,6 +42,11 @@ SPRAWL_HOST: $(POD_MACHINE)
 SPRAWL_PEER_HOST: {{ $pod }}
 SPRAWL_SHUTDOWN_TIMEOUT_MS: "{{ mul .Values.drainSeconds 1000 }}"
 XDG_CONFIG_HOME: /tmp
+{{- with .Values.bucket }}
+KAFKA_SPRAWL_TIER_URL: {{ quote . }}
+KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE: "true"
+KAFKA_LOG_REMOTE_STORAGE_ENABLE: "true"
+{{- end }}
 {{- if not .Values.existingSecret }}
 SPRAWL_CLUSTER_SECRET_FILE: /run/sprawl/cluster.secret
 {{- end }}

@@ -64,9 +64,12 @@ export function backupAge(backup) {
   const names = backup.topics_without_backup;
   const more = names.length > 5 ? ` and ${count(names.length - 5)} more` : "";
   const without = names.length ? ` Not in the backup: ${names.slice(0, 5).join(", ")}${more}.` : "";
+  const seconds = backup.rehearsed_seconds ?? null;
+  const trial = seconds === null ? " No trial read has passed yet." : ` A trial read passed ${duration(Math.max(seconds, 1))} ago.`;
+  if (backup.problems?.length) return ["bad", "at risk", `A restore is at risk: ${backup.problems.join("; ")}.${trial}${without}`];
   if (backup.age_seconds === null) return ["warn", "unknown", `The age is unknown: ${backup.unknown}.${without}`];
   const age = duration(Math.max(backup.age_seconds, 1));
-  return [backup.overdue ? "bad" : "", age, `A restore from the bucket would lose the last ${age} at most (${backup.oldest}).${without}`];
+  return [backup.overdue ? "bad" : "", age, `A restore from the bucket would lose the last ${age} at most (${backup.oldest}).${trial}${without}`];
 }
 
 function Backup() {

@@ -1,0 +1,66 @@
+"""Copies records from a bucket's trash to local files, from which `tier undelete` imports them with their offsets."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterable
+from pathlib import Path
+
+from sprawl.admin.kafka_logs import KafkaPartition
+from sprawl.objects.store import ObjectStore
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.storage.segment import file_name
+from sprawl.tiers.trash import TrashNote
+from sprawl.tiers.trash_reading import trashed_batches
+from sprawl_protocol.errors import ProtocolError
+
+
+def notes_of_topic(
+    notes: Iterable[TrashNote], topic: str, partitions: Collection[int], reason: str | None
+) -> list[TrashNote]:
+    """`topic`: a name or an id. Raises `ClusterRefusedError`."""
+    wanted = [
+        note
+        for note in notes
+        if topic in (note.topic, str(note.topic_id))
+        and reason in (None, note.reason)
+        and (not partitions or note.partition in partitions)
+    ]
+    ids = sorted({str(note.topic_id) for note in wanted})
+    if not ids:
+        raise ClusterRefusedError(
+            f"the trash has no such records of {topic}. Segments arrive there about two minutes after their deletion: "
+            "see `sprawl-admin tier trash`. For a deleted topic, use `sprawl-admin topic undelete`",
+            NOT_FOUND,
+        )
+    if len(ids) > 1:
+        raise ClusterRefusedError(
+            f"several topics had the name {topic}: name one of the ids {', '.join(ids)}", CONFLICT
+        )
+    return wanted
+
+
+async def download(
+    store: ObjectStore, notes: Iterable[TrashNote], directory: Path, copied: Callable[[int], None]
+) -> tuple[KafkaPartition, ...]:
+    """Copies all partitions first, because their time may end during the import.
+
+    Raises `StoreError`, `OSError`, `ClusterRefusedError`."""
+    by_partition = defaultdict[int, list[TrashNote]](list)
+    for note in notes:
+        by_partition[note.partition].append(note)
+    logs = []
+    for index, segments in sorted(by_partition.items()):
+        path = directory / str(index) / file_name(0)
+        path.parent.mkdir()
+        try:
+            with path.open("wb") as file:
+                async for batch in trashed_batches(store, segments):
+                    copied(file.write(batch))
+        except ProtocolError as problem:
+            raise ClusterRefusedError(f"partition {index} is damaged in the trash: {problem}", UNHEALTHY) from problem
+        start = min(note.base_offset for note in segments)
+        logs.append(
+            KafkaPartition(segments[0].topic or "", index, path.parent, (path,), start, high_watermark=None, clean=True)
+        )
+    return tuple(logs)
