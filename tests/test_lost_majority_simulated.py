@@ -298,6 +298,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
         await asyncio.sleep(5)
         disaster.survivor.kill()
         disaster.names.remove("n1")
+        await eventually(lambda: quorum_of(disaster.members[2]).image.brokers[1].fenced)  # or it may get the topic
         await create(disaster.links, partitions=1, replicas=1, min_isr=1, topic="late", settings=settings)
         producer = SimulatedProducer(runtime, disaster.names, 0, seen, topic="late", pause=0.5)
         disaster.producers = [asyncio.create_task(producer.run())]

@@ -318,6 +318,34 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "a restore from the bucket would lose {{ $value }} s of the records of {{ $labels.instance }} (-1: unknown): see its log"
+      - alert: SprawlBackupAtRisk
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlBackupAtRisk"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"
+      - alert: SprawlDefaultsUnconfirmed
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlDefaultsUnconfirmed"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"
+      - alert: SprawlBrokersDiffer
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlBrokersDiffer"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"
+      - alert: SprawlTierMissing
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlTierMissing"} > 0
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "see sprawl-admin alert list"
       - alert: SprawlStoreNotTakingRecords
         expr: >-
           sprawl_journal_waiting_seconds > 10

@@ -26,7 +26,7 @@ class TierConfig:
         "credentials as for the cloud's own tools; or `file:///directory`. Empty: the directory `tier` in the data "
         "directory, for a single node.",
     )
-    log_remote_storage_enable: bool = setting(
+    sprawl_tier_by_default: bool = setting(
         BOOLEAN,
         False,
         "New topics get `remote.storage.enable=true`, and so a backup, unless they set it. All nodes need a tier.",

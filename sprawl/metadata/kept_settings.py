@@ -43,7 +43,7 @@ _KEEPS_MOST: Final[Mapping[str, Callable[[Sequence[Any]], Any]]] = {
     "log.cleaner.min.compaction.lag.ms": max,
     "log.cleaner.max.compaction.lag.ms": max,
     "log.cleaner.enable": all,
-    "log.remote.storage.enable": any,
+    "sprawl.tier.by.default": any,
     "offsets.retention.minutes": max,
     "sprawl.deleted.topic.retention.ms": max,
     "sprawl.tier.trash.ms": max,

@@ -48,7 +48,7 @@ KEYS: Final = {
     "insecure": "sprawl.insecure",
 }
 """The setting for each option of `sprawl start`."""
-_WITH_BUCKET: Final = ("remote.log.storage.system.enable", "log.remote.storage.enable")
+_WITH_BUCKET: Final = ("remote.log.storage.system.enable", "sprawl.tier.by.default")
 
 
 def load_start(file: str | None, pairs: Iterable[str], options: Mapping[str, str | None]) -> Loaded:

@@ -11,11 +11,11 @@ from uuid import UUID
 
 from sprawl.contract.fields import with_fields
 from sprawl.contract.tiers import TrashedRecords
-from sprawl.links.fetcher import whole_batches
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.runtime import Buffer
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
+from sprawl.tiers.restore_moment import whole_batches
 from sprawl.tiers.segments import LOG
 from sprawl.tiers.trash import TrashNote, read_notes, trashed_names
 from sprawl_protocol.batches import without_producer

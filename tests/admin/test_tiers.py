@@ -13,8 +13,10 @@ import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
+from sprawl.contract.tiers import TrashReason
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import GroupRecord, OffsetRecord, decode, encode
+from sprawl.objects.deletion import without_history
 from sprawl.objects.probe import MARKER, read_marker
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, UNHEALTHY, USAGE
@@ -37,6 +39,7 @@ from sprawl.tiers.backup import (
 from sprawl.tiers.backup_history import HISTORY, SectionHistory, values_in
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.segments import LOG, MANIFEST
+from sprawl.tiers.trash import SegmentTrash
 from sprawl.tiers.verify import read_through
 from tests.admin.tier import CLUSTER, KEY, Place
 
@@ -409,3 +412,21 @@ def test_groups_return_to_the_last_time_with_complete_logs(
     assert report["groups_that_may_skip"] == []
     _, report, _ = restore(place, "--newest-offsets")
     assert (report["commits_rewound"], report["groups_that_may_skip"]) == ([], ["audit"] * is_rewound)
+
+
+def test_undelete_brings_records_from_the_trash_of_a_lost_cluster_with_their_offsets(place):
+    def discard(store):
+        return SegmentTrash(store, RealRuntime(), without_history, 1, lambda: 1000).discard(
+            place.name(1, ""), TrashReason.RETENTION
+        )
+
+    place.do(discard)
+    _, (row,), _ = ask("tier", "trash", "--from", place.url)
+    assert (row["topic"], row["reason"], row["first_offset"], row["last_offset"]) == ("orders", "retention", 10, 19)
+    assert ask("tier", "undelete", "other", "--from", place.url)[0] == NOT_FOUND
+    with Cluster(1) as cluster:
+        undelete = ("tier", "undelete", "orders", "--from", place.url, "-b", cluster.bootstrap_servers)
+        assert "nothing was changed" in ask(*undelete)[2]
+        for _ in range(2):
+            assert "10 records are back" in ask(*undelete, "--yes")[2]
+        assert [record.offset for record in cluster.records("orders-undeleted")] == list(range(10, 20))

@@ -96,7 +96,7 @@ def test_joined_segments_have_all_records_although_leaders_die_and_the_store_fai
         world.cluster.members[3].restart()
         await world.acknowledged(len(world.seen.acknowledged) + 40)
         await world.stop_producing()
-        await until_joined(world, 12)
+        await until_joined(world, 20)  # of over 40; up to seven small ones stay beside each large one
         await world.read_back()
 
     tell(1, story, nodes=3, settings=OFTEN, limit=600)

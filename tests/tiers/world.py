@@ -8,6 +8,7 @@ from contextlib import contextmanager
 
 from crc32c import crc32c
 
+from sprawl.metadata.image import ConfigKind
 from sprawl.objects.contract import Condition
 from sprawl.objects.store import ObjectStore, Policy
 from sprawl.partitions.partition import Partition
@@ -36,6 +37,10 @@ from sprawl_protocol.messages import (
     FetchRequest,
     FetchResponse,
     FetchTopic,
+    IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequestAlterableConfig,
+    IncrementalAlterConfigsRequestAlterConfigsResource,
+    IncrementalAlterConfigsResponse,
     ListOffsetsPartition,
     ListOffsetsPartitionResponse,
     ListOffsetsRequest,
@@ -111,6 +116,24 @@ class TieredWorld:
         request = DeleteTopicsRequest(topics=[DeleteTopicState(name=name)], topic_names=[name], timeout_ms=2000)
         while (await self.operator.ask(request, DeleteTopicsResponse)).responses[0].error_code not in (0, 3):
             await asyncio.sleep(0.2)
+
+    async def alter(self, name: str, changes: dict[str, str | None], kind: ConfigKind = ConfigKind.TOPIC) -> None:
+        configs = [
+            IncrementalAlterConfigsRequestAlterableConfig(name=key, config_operation=int(value is None), value=value)
+            for key, value in changes.items()
+        ]
+        resource = IncrementalAlterConfigsRequestAlterConfigsResource(
+            resource_type=kind, resource_name=name, configs=configs
+        )
+        answer = await self.operator.ask(
+            IncrementalAlterConfigsRequest(resources=[resource]), IncrementalAlterConfigsResponse
+        )
+        assert not answer.responses[0].error_code, answer
+
+    @property
+    def store(self) -> ObjectStore:
+        """The bucket, without its faults."""
+        return ObjectStore(InMemory(self.bucket, self.world.driver.runtime), self.world.driver.runtime)
 
     # -- load -----------------------------------------------------------------------------------------------
 

@@ -24,7 +24,8 @@ def kept_names(topic: JudgedTopic) -> set[str]:
 
 
 def _is_default(topic: JudgedTopic) -> bool:
-    is_wanted = any(defaults["log.remote.storage.enable"] for defaults in defaults_by_broker(topic.image).values())
+    brokers = defaults_by_broker(topic.image).values()
+    is_wanted = topic.broker.sprawl_tier_by_default or any(defaults["sprawl.tier.by.default"] for defaults in brokers)
     return is_wanted and topic.broker.remote_log_storage_system_enable and not brokers_without_tier(topic.image)
 
 

@@ -45,7 +45,7 @@ XDG_CONFIG_HOME: /tmp
 {{- with .Values.bucket }}
 KAFKA_SPRAWL_TIER_URL: {{ quote . }}
 KAFKA_REMOTE_LOG_STORAGE_SYSTEM_ENABLE: "true"
-KAFKA_LOG_REMOTE_STORAGE_ENABLE: "true"
+KAFKA_SPRAWL_TIER_BY_DEFAULT: "true"
 {{- end }}
 {{- if not .Values.existingSecret }}
 SPRAWL_CLUSTER_SECRET_FILE: /run/sprawl/cluster.secret

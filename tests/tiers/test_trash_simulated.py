@@ -1,0 +1,109 @@
+"""Deleted segments stay in the trash for a while, unless a user has ordered their erasure."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from sprawl.metadata.image import ConfigKind
+from sprawl.tiers.segments import ROOT
+from sprawl.tiers.trash import TRASH
+from sprawl.tiers.trash_reading import read_trash, trash_rows, trashed_batches
+from sprawl.tiers.verify_bucket import verify
+from sprawl_protocol.records import records_of
+from tests.tiers.test_restore_simulated import lose_disk_and_restore, write
+from tests.tiers.world import tell
+from tools.simulate.clients import TOPIC
+
+WITH_TRASH = {
+    "sprawl.tier.trash.ms": "86400000",
+    "sprawl.tier.backup.age.ms": "4000",
+    "broker.heartbeat.interval.ms": "2000",
+}
+
+
+async def in_trash(world):
+    """Returns the offset of each value."""
+    batches = trashed_batches(world.store, await read_trash(world.store))
+    pairs = [(int(bytes(record.value)), record.offset) async for batch in batches for record in records_of(batch, 0)]
+    assert len(dict(pairs)) == len(pairs)
+    return dict(pairs)
+
+
+def objects_of_records(world):
+    return [name for name in world.bucket.names() if name.startswith((ROOT, TRASH))]
+
+
+async def mistype_retention(world):
+    await world.start()
+    seen = await write(world, 0, 60)
+    await asyncio.sleep(60)
+    await world.alter(TOPIC, {"retention.ms": "7"})
+    await world.until(lambda: not len(world.catalog()))
+    assert seen.acknowledged.items() <= (await in_trash(world)).items()
+    return seen
+
+
+def test_segments_stay_as_long_as_they_had_existed_also_over_a_restart():
+    async def story(world):
+        seen = await mistype_retention(world)
+        world.cluster.members[1].restart()
+        await asyncio.sleep(45)
+        assert seen.acknowledged.items() <= (await in_trash(world)).items()
+        (row,) = trash_rows(await read_trash(world.store))
+        assert (row.topic, row.reason, row.first_offset) == (TOPIC, "retention", 0)
+        assert world.tiering(1).report.trash_bytes == {world.leader.topic_id: row.bytes}
+        report = await verify(world.store, world.world.driver.runtime, deep=False, orphan_seconds=20, progress=print)
+        assert not report.findings
+        await asyncio.sleep(30)
+        assert not objects_of_records(world)
+
+    tell(1, story, settings=WITH_TRASH)
+
+
+def test_trash_outlives_all_disks():
+    async def story(world):
+        seen = await mistype_retention(world)
+        await lose_disk_and_restore(world)
+        await asyncio.sleep(90)
+        assert seen.acknowledged.items() <= (await in_trash(world)).items()
+
+    tell(2, story, settings=WITH_TRASH)
+
+
+ERASURES = {
+    "trim": lambda world: world.delete_records(-1),
+    "purge": lambda world: world.delete_topic(),
+    "compaction deadline": lambda world: world.alter(
+        TOPIC, {"cleanup.policy": "compact", "max.compaction.lag.ms": "1000"}
+    ),
+    "setting": lambda world: world.alter("", {"sprawl.tier.trash.ms": "0"}, ConfigKind.BROKER),
+}
+
+
+@pytest.mark.parametrize("erasure", ERASURES)
+def test_erasure_empties_the_trash(erasure):
+    async def story(world):
+        await mistype_retention(world)
+        await ERASURES[erasure](world)
+        await asyncio.sleep(15)
+        assert not objects_of_records(world)
+
+    tell(3, story, settings=WITH_TRASH)
+
+
+def test_records_of_a_mistaken_compaction_come_back():
+    async def story(world):
+        await world.start()
+        world.produce(keys=3)
+        await world.acknowledged(100)
+        await world.stop_producing()
+        await asyncio.sleep(30)
+        await world.alter(TOPIC, {"cleanup.policy": "compact"})
+        await world.until(lambda: world.catalog().compacted_until > 0 and not world.doomed())
+        await world.alter(TOPIC, {"cleanup.policy": "delete", "retention.ms": "1"})  # adds the compacted segments
+        await world.until(lambda: not len(world.catalog()))
+        assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
+
+    tell(4, story, settings=WITH_TRASH)
