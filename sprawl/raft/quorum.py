@@ -156,6 +156,11 @@ class MetadataQuorum:
         return self._replica.raft.epoch if self._replica.started else 0
 
     @property
+    def epoch_start(self) -> int:
+        """The first offset of the epoch that this node leads."""
+        return self._replica.raft.epoch_start
+
+    @property
     def voters(self) -> Voters:
         """The newest in the log."""
         return self._history.voters

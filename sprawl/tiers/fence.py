@@ -80,6 +80,7 @@ class BucketFence:
         self._turn = asyncio.Lock()
         self._confirmed_at = -math.inf
         self._stamped_at = -math.inf
+        self._has_confirmed = False
         self._marker: Marker | None = None
         self.marker_lost_at = -math.inf
         """Monotonic time at which this node found that another program had deleted the marker."""
@@ -114,6 +115,7 @@ class BucketFence:
                 except PreconditionFailed:  # a copy has written, or an own put has arrived late
                     await self._compare_stamp(self._stamps)
             self._confirmed_at = self._clock.monotonic()
+            self._has_confirmed = True
 
     def stamp_soon(self) -> None:
         """Lets the next `confirm` leave a stamp, however young the last one is."""
@@ -152,8 +154,10 @@ class BucketFence:
         image = quorum.image
         if backed is None or image.offset - (backed.metadata_offset or 0) > QUORUM_OFFSETS_SKIPPED // 2:
             return  # `recover-quorum` has compared them
-        is_behind = image.offset < (backed.metadata_offset or 0)
         is_only_voter = quorum.in_charge and len(quorum.voters) == 1
+        # The records of a start would hide a small distance. The backup cannot have them before a confirmation.
+        known_end = quorum.epoch_start if is_only_voter and not self._has_confirmed else image.offset + 1
+        is_behind = (backed.metadata_offset or -1) >= known_end
         if is_behind and not is_only_voter:
             raise StoreUnavailable(f"the backup in {url} has newer metadata than this node", _OTHER_HISTORY)
         if any(topic.name == TIER_TOPIC and topic.id not in image.topics_by_id for topic in backed.topics):
