@@ -24,6 +24,8 @@ log = logging.getLogger(__name__)
 PORT = 9092
 DIRECTORY = "/data"
 CLUSTER_ID = "c2ltdWxhdGVkLWNsdXN0ZQ"
+COPY_REFUSED = "this data directory is a"
+"""Words of a node that stops as an old copy, or as a clone."""
 _STOP_SECONDS = 45.0
 
 

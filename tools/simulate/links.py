@@ -143,12 +143,12 @@ async def send_records(links: ClientLinks, topic: str, partition: int, records: 
     return told.base_offset
 
 
-async def delete_records(links: ClientLinks, partition: int, offset: int) -> None:
+async def delete_records(links: ClientLinks, partition: int, offset: int, *, topic: str = TOPIC) -> None:
     """Raises `ClientError`, `KeyError`."""
     wanted = DeleteRecordsTopic(
-        name=TOPIC, partitions=[DeleteRecordsPartition(partition_index=partition, offset=offset)]
+        name=topic, partitions=[DeleteRecordsPartition(partition_index=partition, offset=offset)]
     )
-    client = await links.to((await links.leaders(TOPIC))[partition])
+    client = await links.to((await links.leaders(topic))[partition])
     answer = await client.request(DeleteRecordsRequest(topics=[wanted], timeout_ms=2000), expect=DeleteRecordsResponse)
     if error := answer.topics[0].partitions[0].error_code:
         raise ClientError(f"the leader answers {error}")

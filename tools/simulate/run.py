@@ -11,8 +11,10 @@ from dataclasses import dataclass, field
 from time import process_time
 from typing import Final
 
+from tools.simulate.cluster import COPY_REFUSED
 from tools.simulate.losses import NamedLosses
 from tools.simulate.operators.maintenance import MaintenanceStory
+from tools.simulate.operators.mistakes import MistakeStory
 from tools.simulate.operators.pauses import PauseStory
 from tools.simulate.operators.repairs import RepairStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
@@ -53,6 +55,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         RepairStory,
         MaintenanceStory,
         PauseStory,
+        MistakeStory,
         RoutingStory,
         LinkStory,
         MoveStory,
@@ -140,6 +143,8 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
         except Exception as problem:
             log.exception("the world has failed")
             outcome.problems.append(_described(problem))
+        for member in story.stage.cluster.members.values():
+            outcome.problems += [f"{member.name} is no copy: {text}" for text in member.endings if COPY_REFUSED in text]
         outcome.done += story.done
         outcome.virtual_seconds += simulation.now - story.slept_seconds
         outcome.events += simulation.trace.count

@@ -6,6 +6,7 @@ A mutant names the words of the program that it changes. Write it anew when thes
 from typing import Final
 
 from tools.simulate.mutants import (
+    bucket,
     delays,
     diskless,
     groups,
@@ -21,6 +22,7 @@ from tools.simulate.mutants import (
 )
 
 MUTANTS: Final = (
+    *bucket.MUTANTS,
     *delays.MUTANTS,
     *diskless.MUTANTS,
     *groups.MUTANTS,

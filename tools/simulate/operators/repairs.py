@@ -76,44 +76,44 @@ class RepairStory(OperatorWorld):
 
 async def recover(world: OperatorWorld) -> None:
     """Loses all machines but one, which may have left the cluster some time before."""
-    await _until_three_voters(world)
+    await until_three_voters(world)
     survivor = world.rng.choice(world.members)
     if world.rng.random() < 0.7:
         await _go_on_without(world, survivor)
-    await _lose_all_but(world, [survivor])
-    await _resume(world, [survivor], await _recover_on(world, survivor))
+    await lose_all_but(world, [survivor])
+    await resume(world, [survivor], await recover_on(world, survivor))
 
 
 async def recover_again(world: OperatorWorld) -> None:
     """Loses the recovered machine too, and finds the disk of another. That disk knows nothing of the first recovery."""
     found = world.rng.choice([member for member in world.cluster.members.values() if member not in world.members])
-    await _lose_all_but(world, [found])
+    await lose_all_but(world, [found])
     world.applications.forget_all()
-    await _resume(world, [found], await _recover_on(world, found))
+    await resume(world, [found], await recover_on(world, found))
 
 
 async def recover_two(world: OperatorWorld) -> None:
     """Two of four machines survive. The operator recovers any of them and keeps the other, or recovers both."""
-    voters = await _until_three_voters(world)
+    voters = await until_three_voters(world)
     lost = world.rng.sample(voters, 2)
     survivors = [member for member in world.members if member.node_id not in lost]
     world.rng.shuffle(survivors)
     first, second = survivors
     if world.rng.random() < 0.5:
         await _go_on_without(world, first)
-    await _lose_all_but(world, survivors)
+    await lose_all_but(world, survivors)
     if world.rng.random() < 0.5:
-        promise = await _recover_on(world, first, [second.node_id])
+        promise = await recover_on(world, first, [second.node_id])
         await _start_unseen(world, survivors, lambda: second.ready or second.is_given_up)
         if second.is_given_up:  # it has newer metadata, and says to recover from it
             world.done["kept node was newer"] += 1
             world.take_out(first)
-            await _resume(world, [second], await _recover_on(world, second))
+            await resume(world, [second], await recover_on(world, second))
         else:
-            await _resume(world, survivors, promise)
+            await resume(world, survivors, promise)
         return
     world.done["recovery on both"] += 1
-    promises = {member.node_id: await _recover_on(world, member) for member in survivors}
+    promises = {member.node_id: await recover_on(world, member) for member in survivors}
     if world.rng.random() < 0.5:
         await _start_unseen(world, [first], lambda: first.ready)
     await _start_unseen(world, survivors, lambda: all(member.ready or member.is_given_up for member in survivors))
@@ -122,7 +122,7 @@ async def recover_two(world: OperatorWorld) -> None:
         raise HistoryError("the nodes of two recoveries both serve clients, or both stop")
     winner, loser = sorted(survivors, key=lambda member: member.is_given_up)
     world.take_out(loser)
-    await _resume(world, [winner], promises[winner.node_id])
+    await resume(world, [winner], promises[winner.node_id])
 
 
 async def _start_unseen(world: OperatorWorld, members: Sequence[SimulatedMember], done: Callable[[], bool]) -> None:
@@ -153,10 +153,10 @@ async def lost_machines_return(world: OperatorWorld) -> None:
 async def replace_machines(world: OperatorWorld) -> None:
     while len(world.members) < 3:
         world.add_machine()
-    await _until_three_voters(world)
+    await until_three_voters(world)
 
 
-async def _until_three_voters(world: OperatorWorld) -> list[int]:
+async def until_three_voters(world: OperatorWorld) -> list[int]:
     def voters() -> list[list[int]]:
         nodes = (member.node for member in world.members if member.ready)
         return [sorted(node.services.quorum.voters.ids) for node in nodes if node and node.services]
@@ -183,7 +183,7 @@ async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
                 await world.applications.produce("late")
 
 
-async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMember]) -> None:
+async def lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMember]) -> None:
     for member in world.members:
         if member not in survivors:
             world.take_out(member)
@@ -201,7 +201,7 @@ async def _lose_all_but(world: OperatorWorld, survivors: Collection[SimulatedMem
     await world.tables.note_rows()
 
 
-async def _resume(world: OperatorWorld, members: Sequence[SimulatedMember], promise: PlanPromise) -> None:
+async def resume(world: OperatorWorld, members: Sequence[SimulatedMember], promise: PlanPromise) -> None:
     world.names[:] = [member.name for member in members]
     for member in members:
         member.held = False
@@ -218,7 +218,7 @@ async def _run_on(member: SimulatedMember, command: Callable[[Runtime], Coroutin
     return await member.machine.run(command(wire.runtime(member.machine.boot())))
 
 
-async def _recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collection[int] = ()) -> PlanPromise:
+async def recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collection[int] = ()) -> PlanPromise:
     """Adds --accept-loss if the command asks for it."""
     config = BrokerConfig.of({"log.dirs": DIRECTORY})
     accept_loss = False
@@ -255,7 +255,7 @@ async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
     """Returns the ends that a restore would have. A recovery must reach them."""
     if not world.story.tiered:
         return {}
-    report = await _restore_plan(world)
+    report = await restore_plan(world)
     rows = (row for row in report.partitions if row.last_offset is not None)
     return {ValuePlace(row.topic, row.partition): row.next_offset for row in rows}
 
@@ -295,7 +295,7 @@ def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: di
 # -- restore ----------------------------------------------------------------------------------------------------------
 
 
-async def _restore_plan(world: OperatorWorld) -> RestoreReport:
+async def restore_plan(world: OperatorWorld) -> RestoreReport:
     runtime = world.simulation.driver.runtime
     request = RestoreRequest("/unused", 1, (), "", accept_loss=True, execute=False)
     return await restore(ObjectStore(InMemory(world.tier.bucket, runtime), runtime), runtime, request)
@@ -304,14 +304,14 @@ async def _restore_plan(world: OperatorWorld) -> RestoreReport:
 async def restore_all(world: OperatorWorld) -> None:
     """Loses all disks, and restores the cluster on a new machine."""
     await asyncio.sleep(world.rng.uniform(0, 8))
-    await _lose_all_but(world, ())
+    await lose_all_but(world, ())
     async with world.calm:
         member, plan = await _restore_on_new_machine(world)
-    await _resume(world, [member], promise_of_restore(world.simulation, plan, world.is_diskless))
+    await resume(world, [member], promise_of_restore(world.simulation, plan, world.is_diskless))
 
 
 async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember, RestoreReport]:
-    plan = await _restore_plan(world)
+    plan = await restore_plan(world)
     member = world.cluster.join()
     member.held = True
     member.config["sprawl.seeds"] = ""

@@ -1,0 +1,73 @@
+"""Bugs by which a mistake of the cluster or its operator reaches the bucket."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.planting import Mutant
+
+_LOGS: Final = "sprawl.server.recovery.logs:RecoveredLogs.plan"
+
+
+def _bug(name: str, mistake: str, where: str, old: str, new: str, **world: object) -> Mutant:
+    return Mutant(name, where, old, new, story="mistake", world={"mistake": mistake, "workloads": (), **world})
+
+
+MUTANTS: Final = (
+    _bug(
+        "restore-forgets-defaults",
+        "forget_retention",
+        "sprawl.tiers.restore_directory:restored_settings",
+        "records += defaults.records",
+        "pass",
+    ),
+    _bug(
+        "bucket-gets-no-stamps",
+        "revert_single_node",
+        "sprawl.tiers.fence:BucketFence._compare_stamp",
+        "stamps.newest not in (None, known)",
+        "known is None",
+    ),
+    _bug(
+        "peers-keep-no-stamps",
+        "revert_voter",
+        "sprawl.storage.directory_stamps:DirectoryStamps.advance",
+        "dict(self.witnessed)",
+        "{}",
+        tiered=False,
+    ),
+    _bug(
+        "clone-seeks-no-original",
+        "start_clone",
+        "sprawl.node.stamps_feature:refuse_running_original",
+        "stamps.running_at is None",
+        "True",
+        tiered=False,
+    ),
+    _bug(
+        "restore-needs-the-marker",
+        "expire_marker",
+        "sprawl.admin.cluster_restore:restore",
+        " and not await newest_backed_cluster(store)",
+        "",
+    ),
+    _bug(
+        "any-node-may-join",
+        "join_without_tier",
+        "sprawl.node.tiers_feature:TiersFeature.check_may_join",
+        "not others or not tiered",
+        "True",
+    ),
+    _bug("recovery-ignores-newer-groups", "recover_behind_groups", _LOGS, "self._take_offsets(self._bucket)", "pass"),
+    _bug("recovery-ignores-trims", "recover_behind_groups", _LOGS, "self._take_log_starts(self._bucket)", "pass"),
+    _bug(
+        "first-upload-sets-the-moment",
+        "lose_first_upload",
+        "sprawl.tiers.restore_moment:find_moment",
+        "topics_without_backup(plan)",
+        "backup.left_out",
+    ),
+    _bug(
+        "segments-skip-the-trash", "delete_by_a_bug", "sprawl.tiers.trash:SegmentTrash.discard", "note is None", "True"
+    ),
+)
