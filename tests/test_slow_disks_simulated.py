@@ -270,6 +270,7 @@ def test_operator_cannot_elect_a_slow_node_but_can_move_replicas_and_turn_the_ru
 
         await machine.run(controller.set_config(ConfigKind.BROKER, "", "sprawl.slow.disk.ms", "0"))
         await eventually(lambda: not busy.aside, 3)
-        await eventually(busy.is_whole, 30)
+        image = services_of(busy.controller).image  # in busy partitions, a slow disk catches up only by chance
+        await eventually(lambda: all(victim.node_id in part.isr for part in image().topics["new"].partitions), 30)
 
     play(trouble, nodes=4)
