@@ -81,8 +81,6 @@ def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
         await all_go_on(producers)
         while not preferred_leaders_lead(cluster):  # one that was late at the start comes back after a while
             await asyncio.sleep(0.1)
-        while any(len(parts_of(member).quorum.voters) < 3 for member in cluster.members.values()):
-            await asyncio.sleep(0.1)  # a lone voter with a full disk has no successor
         leaders = await links.leaders(TOPIC)
         full = next(member for member in cluster.members.values() if member.name == leaders[0])
         disk = full.machine.disk

@@ -56,7 +56,11 @@ class _Proposal:
 
 
 class Proposals:
-    def __init__(self, log: MetadataLog, history: MetadataHistory, clock: Clock) -> None:
+    def __init__(
+        self, log: MetadataLog, history: MetadataHistory, clock: Clock, unwritable: Callable[[ApiError], None]
+    ) -> None:
+        """`unwritable` is called soon after the log has refused a batch."""
+        self._unwritable = unwritable
         self._log = log
         self._history = history
         self._clock = clock
@@ -145,6 +149,7 @@ class Proposals:
         except ApiError as problem:
             self._unwritten.extendleft(reversed(taken))
             self.rejected(self._log.end_offset, problem)
+            asyncio.get_running_loop().call_soon(self._unwritable, problem)
             return
         assert base == batch.base_offset, f"the metadata log is at {base}, its history at {batch.base_offset}"
         self._uncommitted += taken

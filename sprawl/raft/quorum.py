@@ -76,7 +76,7 @@ class MetadataQuorum:
         self._replica = QuorumReplica(
             identity.cluster_id, self.me, metadata_log, self._history, state, clock, self._act, self._fail
         )
-        self._proposals = Proposals(metadata_log, self._history, clock)
+        self._proposals = Proposals(metadata_log, self._history, clock, self._resign_without_room)
         levels = state.get(INITIAL_KEY, INITIAL)
         features = [FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items() if level]
         self._term = LeaderTerm(self._replica, self._proposals, [*features, *founding])
@@ -374,6 +374,9 @@ class MetadataQuorum:
     def _log_rejected(self, first_offset: int, problem: ApiError) -> None:
         """The disk refused an append: nothing from `first_offset` on is in the log."""
         self._proposals.rejected(first_offset, problem)
+        self._resign_without_room(problem)
+
+    def _resign_without_room(self, problem: ApiError) -> None:
         if not self._check_failure() and self._replica.leading and len(self.voters) > 1:
             # Another node may have room. Without room, this controller could not even fence dead brokers.
             with contextlib.suppress(OSError):  # the replica has reported it, and this node fails
