@@ -1,8 +1,8 @@
 """Parse and build functions for the hot path: straight-line Python emitted from walking a `Layout`.
 
-What makes them fast, each measured by `python -m tools.bench.codec`: adjacent fields of fixed width, and the plain
-lengths between them, are read with one `struct.Struct`; a varint of one byte costs one comparison; nested structs are
-inlined, not called; bytes fields are slices of the input, and large ones are handed on uncopied when built.
+What makes them fast: adjacent fields of fixed width, and the plain lengths between them, are read with one
+`struct.Struct`; a varint of one byte costs one comparison; nested structs are inlined, not called; bytes fields are
+slices of the input, and large ones are handed on uncopied when built.
 
 What keeps them honest: they are emitted from the same tree that `layout.interpret` walks, and the tests hold both to
 the same bytes, objects and refusals. Nothing from outside ever enters the emitted text.
