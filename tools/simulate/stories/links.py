@@ -39,7 +39,7 @@ from tools.simulate.planting import Mutant, planted
 from tools.simulate.reading import read_log
 from tools.simulate.story import Story
 from tools.simulate.workload import SETTLING, ClientStage, RunningWorkloads
-from tools.simulate.workloads import compacted
+from tools.simulate.workloads import compacted, delays
 from tools.simulate.workloads.streams_group import streams_settings
 
 _NODES: Final = 3
@@ -137,6 +137,8 @@ class _TwoClusters(Story):
 
     async def _compare_workloads(self) -> None:
         for topic, partitions in self.stage.topics.items():
+            if topic == delays.DELAY_TOPIC:  # a link copies only its target
+                continue
             for index in range(partitions):
                 lacking = partial(self._lacking, topic, index)
                 await eventually(
