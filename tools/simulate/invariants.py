@@ -3,6 +3,7 @@
 Looks at the nodes again and again, and raises `InvariantError` if one of these is broken:
 
 - A partition has at most one leader per leader epoch, in the metadata and on the nodes.
+- A follower that knows a new leader takes no more records from the former one.
 - A high watermark never goes back while a node lives, unless the replica is known to have lost its data.
 - A record that is acknowledged with acks=all is below its leader's high watermark.
 - Readers of committed records get none of an aborted transaction whose marker is not replicated yet.
@@ -21,7 +22,7 @@ from __future__ import annotations
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Mapping
-from typing import Final
+from typing import Final, NamedTuple
 
 from sprawl.config.identity import KeptTwice
 from sprawl.config.topics import Durability
@@ -119,6 +120,8 @@ class Invariants:
             self._newest = image
         if self._newest is not image_before or looked_at != self._looked_at:
             self._look_at_committed(replicas)
+            for by_node in replicas.values():
+                self._look_at_fencing(by_node)
         self._looked_at = looked_at
 
     def _look_at_quorum(self, member: SimulatedMember) -> None:
@@ -185,6 +188,22 @@ class Invariants:
                         f"{here[node]} is committed up to {committed}; node {node} counts as having that, and has "
                         f"{log.durable_offset}"
                     )
+
+    def _look_at_fencing(self, replicas: Mapping[int, Partition]) -> None:
+        """The leader has no record of an earlier epoch behind the start of its own, so it cannot have sent one."""
+        for node, follower in replicas.items():
+            before, log = self._looked_at.get(follower), follower.log
+            leader = replicas.get(follower.replica.leader)
+            if before is None or before.damaged or leader is None or leader is follower or not leader.leading:
+                continue
+            is_same_term = before.leader_epoch == follower.leader_epoch == leader.leader_epoch
+            has_appended = log.local_start_offset <= before.log_end_offset < log.log_end_offset
+            is_foreign = log.last_epoch < leader.leader_epoch and log.log_end_offset > leader.replica.epoch_start
+            if is_same_term and has_appended and is_foreign:
+                raise InvariantError(
+                    f"{follower} on node {node} is in leader epoch {follower.leader_epoch}, and took records up to "
+                    f"{log.log_end_offset} from the leader of epoch {log.last_epoch}"
+                )
 
     def _look_at_disk(self, member: SimulatedMember, partition: Partition) -> None:
         log = partition.log
@@ -448,7 +467,17 @@ class Invariants:
         return compared
 
 
-_Looks = tuple[object, ...]
+class _Looks(NamedTuple):
+    high_watermark: int
+    durable_offset: int
+    written_offset: int
+    log_end_offset: int
+    leader_epoch: int
+    partition_epoch: int | None
+    lost: bool
+    failed: object
+    damaged: object
+    truncates: bool
 
 
 def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
@@ -467,7 +496,7 @@ def _looks(partition: Partition) -> _Looks:
     """Returns everything that the conditions of one replica depend on."""
     replica, log = partition.replica, partition.log
     insync = replica.insync
-    return (
+    return _Looks(
         replica.high_watermark,
         log.durable_offset,
         log.written_offset,

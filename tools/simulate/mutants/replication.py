@@ -32,7 +32,7 @@ _BUSY_REPLICAS: Final = Mutant(
     "",
     f"{_FETCHER}._take",
     "if not _only_appends(partition, data) or",
-    "if (data.records and await sleep(0.1)) or not _only_appends(partition, data) or",
+    "if (data.records and await sleep(0.3)) or not _only_appends(partition, data) or",
 )
 """Fetched records wait, as they do for the lock of a busy replica. So the replica's role can change meanwhile."""
 
