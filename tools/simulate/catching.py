@@ -14,6 +14,8 @@ from tools.simulate.world import WorldPlan
 
 _PACES: Final = (("dense", 25.0), ("calm", 60.0))
 """Paces in turn, with their seconds of faults. Some bugs need quiet phases, because disks are wiped only then."""
+_WORKLOADS: Final = ("records", "offsets", "recreated")
+"""For bugs that name none."""
 _clean_worlds: dict[str, bool] = {}
 """Many bugs share a world."""
 
@@ -30,7 +32,7 @@ def revealing_world(mutant: Mutant, seed: int) -> WorldPlan:
     options = dict(mutant.world)
     if issubclass(STORIES[mutant.story], FaultsStory):
         pace, seconds = _PACES[seed % len(_PACES)]
-        options = {"pace": pace, "seconds": seconds, "kinds": mutant.kinds} | options
+        options = {"pace": pace, "seconds": seconds, "kinds": mutant.kinds, "workloads": _WORKLOADS} | options
     of_plan = {name: options.pop(name) for name in ("seconds", "workloads") if name in options}
     return WorldPlan(mutant.story, seed, options=options, **of_plan)
 

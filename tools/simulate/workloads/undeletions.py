@@ -196,9 +196,12 @@ class UndoneTopic(Workload):
         offset = 0
         while True:
             data = await self._retry(partial(self._fetch, offset, _READ_COMMITTED))
-            if (following := self._transactions.judge(data)) is None:
+            if (following := self._transactions.judge(data)) is not None:
+                offset = following
+            elif 0 <= data.last_stable_offset <= offset:
                 return offset
-            offset = following
+            else:  # the records are on their way from the tier, or from the leader
+                await asyncio.sleep(PAUSE)
 
     async def _retry(self, attempt: Callable[[], Awaitable[T | None]]) -> T:
         while True:
