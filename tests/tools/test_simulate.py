@@ -15,13 +15,15 @@ from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.damage import DiskDamage
-from tools.simulate.faults import FaultKind
+from tools.simulate.faults import FaultKind, SimulatedFault
+from tools.simulate.losses import PlanPromise
 from tools.simulate.mutants import MUTANTS
 from tools.simulate.paces import PACES
 from tools.simulate.pairs import scenes
 from tools.simulate.planting import Mutant, StaleMutantError, planted
 from tools.simulate.run import STORIES, WORKLOADS, WorldOutcome, compose, simulate
 from tools.simulate.shrink import shrink
+from tools.simulate.stories import restore
 from tools.simulate.workload import Workload
 from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
@@ -49,8 +51,17 @@ def test_short_world_is_well(story):
 @pytest.mark.long
 @pytest.mark.parametrize("story", ["faults", "restore"])
 def test_all_workloads_keep_their_promises(story):
-    outcome = clean_outcome(WorldPlan(story, 2, 6, WORKLOADS, SMALL))
+    outcome = clean_outcome(WorldPlan(story, 2, 6, WORKLOADS, SMALL | {"pause": 1.5}))
     assert outcome.checked.keys() == WORKLOADS.keys()
+
+
+@pytest.mark.long
+def test_workloads_notice_losses_that_no_plan_has_named(monkeypatch):
+    monkeypatch.setattr(restore, "promise_of_restore", lambda *_: PlanPromise())
+    names = WORKLOADS.keys() - {"share-group", "recreated", "undeleted"}  # they may have nothing to lose just then
+    store_gone = SimulatedFault(at=8, length=60, kind=FaultKind.STORE_GONE, salt=1)
+    outcome = simulate(WorldPlan("restore", 1, 22, names, SMALL | {"faults": [store_gone], "pause": 1.5}))
+    assert {problem.split(": HistoryError")[0] for problem in outcome.problems} == names
 
 
 @pytest.mark.long

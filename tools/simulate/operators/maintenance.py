@@ -158,6 +158,7 @@ async def abandon_a_stop(world: OperatorWorld) -> None:
     """One machine gets a grant, and keeps running. Another must still get its turn."""
     hooks = StopHooks(world)
     first, second = world.rng.sample(world.members, 2)
+    await world.running.calm_down()  # this step waits for minutes
     async with world.calm:
         for member in (first, second):
             if not await hooks.wait(member, GRANT_SECONDS + STOP_SECONDS):
