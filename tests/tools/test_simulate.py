@@ -59,6 +59,7 @@ def test_all_workloads_keep_their_promises(story):
 def test_workloads_notice_losses_that_no_plan_has_named(monkeypatch):
     monkeypatch.setattr(restore, "promise_of_restore", lambda *_: PlanPromise())
     names = WORKLOADS.keys() - {"share-group", "recreated", "undeleted"}  # they may have nothing to lose just then
+    names.remove("leader-acks")  # a lost leader may take such records with it
     store_gone = SimulatedFault(at=8, length=60, kind=FaultKind.STORE_GONE, salt=1)
     outcome = simulate(WorldPlan("restore", 1, 22, names, SMALL | {"faults": [store_gone], "pause": 1.5}))
     assert {problem.split(": HistoryError")[0] for problem in outcome.problems} == names

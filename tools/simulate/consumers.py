@@ -114,7 +114,7 @@ class SimulatedReader:
         data = answer.responses[0].partitions[0]
         error = ErrorCode(data.error_code)
         if strange:
-            if error is ErrorCode.NONE and data.high_watermark >= 0:  # -1: a relay has no answer of the leader yet
+            if data.records:  # a relay whose leader is silent answers without an error, and without records
                 raise HistoryError(f"{self._ledger.name}: {asked} answers in a leader epoch that does not exist yet")
             return
         if self._near and (error is not ErrorCode.NONE or self._runtime.rng.random() < _HOME):

@@ -101,7 +101,7 @@ class LeaderAcks(Workload):
             await self._write(partition, _BY_ALL)
             found[partition] = await read_numbers(self._links, TOPIC, partition)
         terms = self._stage.invariants.terms(TOPIC)
-        journal = [self._with_leader(entry, terms) for entry in losses.without_lost(TOPIC, self._journal)]
+        journal = [self._with_leader(entry, terms, losses) for entry in losses.without_lost(TOPIC, self._journal)]
         observed: list[Entry] = [["client", "leaders", {"kind": "observer"}]]
         observed += [["leader", since, partition, node] for since, partition, node in terms]
         reading = last_reading(self._runtime.clock.monotonic(), found)
@@ -109,12 +109,12 @@ class LeaderAcks(Workload):
         if problems:
             raise HistoryError(f"{TOPIC}: {'; '.join(problems)}")
 
-    def _with_leader(self, entry: Entry, terms: list[tuple[float, int, int]]) -> Entry:
+    def _with_leader(self, entry: Entry, terms: list[tuple[float, int, int]], losses: NamedLosses) -> Entry:
         """Names the leader of a record that was passed on. Without a later leader, nothing excuses its loss."""
         if entry[-1] != _UNKNOWN_LEADER:
             return entry
         _, at, partition, *_ = entry
         leaders = [(since, node) for since, index, node in terms if index == partition]
-        if leaders[-1][0] < at - self._stage.grace:
+        if leaders[-1][0] < at - self._stage.grace and not losses:
             return entry[:-1]
         return [*entry[:-1], [node for since, node in leaders if since <= at][-1]]
