@@ -101,11 +101,14 @@ class QuotaRoutes(HttpRoutes):
         """Create a user, or change a password. With `grant`, the user may also read and write topics."""
         cluster = self._cluster.of(call.caller)
         rules = [] if body.grant is UNSET else _grant(body.grant).rules(f"User:{body.name}")  # refuses before a change
-        await set_password(cluster, body.name, body.password, body.mechanism, LEAST_ITERATIONS, new=body.new)
+        mechanism = None if body.mechanism is UNSET else body.mechanism
+        await set_password(
+            cluster, body.name, body.password, mechanism, LEAST_ITERATIONS, new=body.new, end_sessions=body.end_sessions
+        )
         if rules:
             await create_acls(cluster, rules)
 
     @route("DELETE", "/v1/users/{user}", problems=(404,))
     async def delete_user(self, call: ApiCall, user: str) -> None:
-        """Delete a user with all passwords. The ACLs of the user remain."""
+        """Delete a user with all passwords, connections and delegation tokens. The ACLs of the user remain."""
         await delete_users(self._cluster.of(call.caller), [user])

@@ -215,8 +215,7 @@ class HttpLogins:
         return f"{self._cookie_name(headers)}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
 
     def _has_password(self, user: str) -> bool:
-        scram = self._security().scram
-        has_scram = any((user, mechanism) in scram for mechanism in ScramMechanism)
+        has_scram = bool(self._security().mechanisms_of(user))
         return has_scram or any(user in listener.users for listener in self._listeners.values())
 
     def _credentials_of(self, user: str) -> bytes:

@@ -33,6 +33,8 @@ _JSON: Final = "application/json"
 _PLAIN: Final = "identity"
 _DOTS: Final = {"%2E": ".", "%2E%2E": ".."}
 """Names that clients encode twice, because browsers take them for steps in the path."""
+_LOGIN_SECONDS: Final = 2.0
+"""A later answer, as of a long poll, checks the login again, because the user may have been deleted."""
 _PATIENCE: Final = 5.0
 """Seconds for which a read is repeated while it fails for a reason that passes by itself."""
 _AT_ONCE_BYTES: Final = 16 * 1024
@@ -132,10 +134,14 @@ class ApiService:
         if operation.types.body is not None:
             arguments["body"] = body
         call = ApiCall(caller, request.headers, begin_long_poll=request.begin_long_poll)
+        loop = asyncio.get_running_loop()
+        began = loop.time()
         if request.method in SAFE:  # a coordinator or leader may be about to answer
             answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
         else:
             answer = await operation.do(call, **arguments)
+        if not is_open and answer is not None and loop.time() - began > _LOGIN_SECONDS:
+            await self._identify(request)
         if not is_open and (cookie := self._renewal(request.headers)):
             call.answer_headers.append(("Set-Cookie", cookie))
         if call.silent:

@@ -82,8 +82,11 @@ class ListedUser(Struct):
 class PasswordChange(Struct):
     name: _Name
     password: _Name
-    mechanism: Literal["SCRAM-SHA-256", "SCRAM-SHA-512"]
     new: Annotated[bool, "True: create the user. False: change the password."]
+    mechanism: Omittable[
+        Annotated[Literal["SCRAM-SHA-256", "SCRAM-SHA-512"], "Default: SCRAM-SHA-512, and all others of the user."]
+    ] = UNSET
+    end_sessions: Annotated[bool, "True: close the user's connections, and delete its delegation tokens."] = False
     grant: Omittable[GrantedTopics] = UNSET
 
 

@@ -18,6 +18,7 @@ from uuid import UUID
 
 from sprawl.metadata.capabilities import Capability, require
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.notes import Notes
 from sprawl.metadata.records import (
     MetadataRecord,
     RemoveAccessControlEntryRecord,
@@ -46,6 +47,9 @@ ENTRIES_MOST: Final = 10_000
 """Number of entries that one request may create or delete, as in Kafka."""
 _COMPARED_AT_ONCE: Final = 1000
 """Pairs of filter and entry that are compared in one turn of the event loop."""
+SESSION_ENDS: Final = Notes("session ends", key_type=str, value_type=str)
+"""The metadata offset at which each user's sessions were last ended. Nodes may never see the image in between."""
+_SESSION_ENDS_KEPT: Final = 200
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,6 +134,7 @@ class ScramChange:
     mechanism: int
     password: SaltedPassword | None
     """None deletes the credential."""
+    ends_sessions: bool = False
 
 
 def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecord]:
@@ -148,10 +153,27 @@ def alter_scram(image: MetadataImage, change: ScramChange) -> list[MetadataRecor
             raise ApiError(
                 ErrorCode.RESOURCE_NOT_FOUND, f"User {change.user} has no credential for {mechanism.sasl_name}."
             )
-        return [RemoveUserScramCredentialRecord(name=change.user, mechanism=mechanism)]
+        removal = RemoveUserScramCredentialRecord(name=change.user, mechanism=mechanism)
+        is_last = image.security.mechanisms_of(change.user) == [mechanism]
+        return [removal, *(_end_sessions(image, change.user) if is_last else ())]
     _check_password(mechanism, password)
     credential = credential_of(mechanism, password.salted, password.salt, password.iterations)
-    return [scram_record(change.user, mechanism, credential)]
+    return [
+        scram_record(change.user, mechanism, credential),
+        *(_end_sessions(image, change.user) if change.ends_sessions else ()),
+    ]
+
+
+def _end_sessions(image: MetadataImage, user: str) -> list[MetadataRecord]:
+    """Also removes the tokens that the user owns or has created, because these would outlive the password."""
+    tokens = [token for token in image.security.tokens.values() if f"User:{user}" in (token.owner, token.requester)]
+    ends = SESSION_ENDS.read(image)
+    oldest = sorted(ends, key=lambda name: int(ends[name]))[:-_SESSION_ENDS_KEPT]
+    return [
+        *(RemoveDelegationTokenRecord(token_id=token.id) for token in tokens),
+        *(SESSION_ENDS.put(name, None) for name in oldest),
+        SESSION_ENDS.put(user, str(image.offset)),
+    ]
 
 
 def _check_password(mechanism: ScramMechanism, password: SaltedPassword) -> None:

@@ -15,6 +15,7 @@ from sprawl.controller.controller import Controller
 from sprawl.controller.security_changes import SaltedPassword, ScramChange, TokenLifetimes
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api, succeeded
 from sprawl.handlers.served_by import ActiveController
+from sprawl.metadata.capabilities import Capability, brokers_without
 from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import in_turns
@@ -282,6 +283,7 @@ class ScramUserHandlers(ApiHandlers):
                 upsertion.name,
                 upsertion.mechanism,
                 SaltedPassword(bytes(upsertion.salt), bytes(upsertion.salted_password), upsertion.iterations),
+                request.end_sessions,
             )
             for upsertion in request.upsertions
         ]
@@ -291,7 +293,10 @@ class ScramUserHandlers(ApiHandlers):
         single = [change for change in changes if change.user not in outcomes]
         results = await self._controller.alter_scram_credentials(single)
         outcomes.update(zip((change.user for change in single), results, strict=True))
-        return AlterUserScramCredentialsResponse(results=[_altered(user, outcomes[user]) for user in times])
+        return AlterUserScramCredentialsResponse(
+            results=[_altered(user, outcomes[user]) for user in times],
+            sessions_ended=request.end_sessions and not brokers_without(self._image(), Capability.SESSION_ENDS),
+        )
 
 
 def _described_user(user: str, times: int, infos: list[CredentialInfo]) -> DescribeUserScramCredentialsResult:

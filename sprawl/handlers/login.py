@@ -13,17 +13,20 @@ import math
 from asyncio.tasks import sleep
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
 from sprawl.config.access import OAUTHBEARER, PLAIN, ListenerLogins
-from sprawl.controller.security_changes import is_valid_token
+from sprawl.controller.security_changes import SESSION_ENDS, is_valid_token
 from sprawl.handlers.api import ApiHandlers, Callers, api
-from sprawl.metadata.security_image import SecurityImage
+from sprawl.metadata.image import MetadataImage
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.late_imports import import_in_thread
+from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.security.access import Principal
 from sprawl.security.logins import (
+    WRONG_CREDENTIALS,
     AuthenticatedClient,
     ConnectionLogin,
     LoginDelays,
@@ -135,6 +138,8 @@ class LoginHandlers(ApiHandlers):
             reply = await login.exchange.reply(bytes(request.auth_bytes))
             if reply.client is None:
                 return SaslAuthenticateResponse(error_message=None, auth_bytes=reply.message)
+            if reply.client.is_revoked():  # during the exchange
+                raise LoginRefused(WRONG_CREDENTIALS)
             lifetime_ms = self._lifetime_ms(login.mechanism, context.listener, reply.client)
             ends_at = math.inf if lifetime_ms is None else self._clock.monotonic() + lifetime_ms / 1000
             login.succeed(reply.client, ends_at, over=reply.over)
@@ -183,10 +188,10 @@ class ScramCredentials:
     """Finds the credential that a client has to prove by SCRAM: a user's, or that of a delegation token."""
 
     def __init__(
-        self, security: Callable[[], SecurityImage], tokens: TokenPasswords, secret: bytes, runtime: Runtime
+        self, image: Callable[[], MetadataImage], tokens: TokenPasswords, secret: bytes, runtime: Runtime
     ) -> None:
         """`secret` is the cluster's, so that unknown users look the same on all nodes."""
-        self._security = security
+        self._image = image
         self._tokens = tokens
         self._secret = secret
         self._runtime = runtime
@@ -196,16 +201,25 @@ class ScramCredentials:
     async def of(self, user: ScramUser, mechanism: ScramMechanism) -> tuple[AuthenticatedClient, ScramCredential]:
         """Returns a credential that no password fits if the user or the token is unknown."""
         if user.by_token:
-            token = self._security().tokens.get(user.name) if self._tokens.enabled else None
+            token = self._image().security.tokens.get(user.name) if self._tokens.enabled else None
             if token is not None and is_valid_token(token, self._runtime.clock.wall_ms()):
                 kind, _, name = token.owner.partition(":")
-                owner = AuthenticatedClient(Principal(kind, name, by_token=True), expires_ms=token.expires_ms)
+                owner = AuthenticatedClient(
+                    Principal(kind, name, by_token=True),
+                    expires_ms=token.expires_ms,
+                    is_revoked=lambda: user.name not in self._image().security.tokens,
+                )
                 return owner, await self._of_token(token.id, mechanism)
         else:
-            known = self._security().scram.get((user.name, mechanism))
+            known = self._image().security.scram.get((user.name, mechanism))
             if known is not None:
-                return AuthenticatedClient(Principal("User", user.name)), known
+                is_revoked = partial(self._has_ended, user.name, SESSION_ENDS.get(self._image(), user.name))
+                return AuthenticatedClient(Principal("User", user.name), is_revoked=is_revoked), known
         return AuthenticatedClient(Principal("User", user.name)), unknown_user(mechanism, user.name, self._secret)
+
+    def _has_ended(self, user: str, end_at_login: str | None) -> bool:
+        image = self._image()
+        return not image.security.mechanisms_of(user) or SESSION_ENDS.get(image, user) not in (None, end_at_login)
 
     async def _of_token(self, token_id: str, mechanism: ScramMechanism) -> ScramCredential:
         key = token_id, mechanism
@@ -230,11 +244,15 @@ class ClientLogins:
         self._listeners = listeners
         self._runtime = runtime
         self._bearer: dict[str, BearerTokens] = {}
+        self._key_refreshes: list[asyncio.Task[None]] = []
         self._credentials: asyncio.Future[ScramCredentials] = asyncio.get_running_loop().create_future()
 
     def open(self, credentials: ScramCredentials) -> None:
         """Lets clients log in."""
         self._credentials.set_result(credentials)
+
+    async def close(self) -> None:
+        await cancel_all(self._key_refreshes)
 
     def enabled_on(self, listener: str) -> list[str]:
         logins = self._listeners.get(listener)
@@ -261,6 +279,7 @@ class ClientLogins:
         assert rules is not None, "the mechanism is enabled"
         if listener not in self._bearer:
             self._bearer[listener] = BearerTokens(rules, self._runtime)
+            self._key_refreshes.append(restarting(self._bearer[listener].keys.keep_fresh, f"keys of {listener}"))
         return BearerExchange(self._bearer[listener])
 
     def longest_session_ms(self, mechanism: str, listener: str) -> int:

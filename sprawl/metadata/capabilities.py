@@ -35,6 +35,7 @@ class Capability(Enum):
     TRAFFIC_DROPS = "0.4.0", "sprawl.delay.limits", 1, "would ignore sprawl.traffic.drop.level"
     STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without a grant"
     GROUP_PAUSES = "0.6.0", "sprawl.group.pauses", 1, "would give partitions to the members of a paused group"
+    SESSION_ENDS = "0.6.0", "sprawl.session.ends", 1, "keeps the connections of a revoked user"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

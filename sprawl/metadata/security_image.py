@@ -42,6 +42,9 @@ class SecurityImage:
     tokens: Mapping[str, DelegationToken] = field(default_factory=dict)
     """Tokens by token id."""
 
+    def mechanisms_of(self, user: str) -> list[ScramMechanism]:
+        return [mechanism for mechanism in ScramMechanism if (user, mechanism) in self.scram]
+
 
 NO_SECURITY: Final = SecurityImage()
 

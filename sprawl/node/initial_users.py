@@ -7,15 +7,18 @@ with `sprawl-admin user`.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Mapping
 from typing import Final
 
 from sprawl.config.definitions import ConfigError
 from sprawl.config.text_files import EncodingError, decode_text
 from sprawl.metadata.records import MetadataRecord
-from sprawl.metadata.security_image import scram_record
+from sprawl.metadata.security_image import SecurityImage, scram_record
 from sprawl.runtime import Runtime
 from sprawl.security.scram import LEAST_ITERATIONS, SALT_BYTES, ScramMechanism, credential_of, salted_password
+
+log = logging.getLogger(__name__)
 
 _KEY: Final = "sprawl.initial.users.file"
 
@@ -30,6 +33,34 @@ async def initial_users(path: str, runtime: Runtime) -> list[MetadataRecord]:
         return scram_record(name, mechanism, credential_of(mechanism, salted, salts[name, mechanism], LEAST_ITERATIONS))
 
     return await runtime.in_thread(lambda: [record(*salted) for salted in salts])
+
+
+async def warn_if_without_effect(path: str, security: SecurityImage, runtime: Runtime) -> None:
+    """Names the users of the file who cannot log in with its password."""
+
+    def can_log_in(name: str, password: str) -> bool:
+        for mechanism in security.mechanisms_of(name):
+            known = security.scram[name, mechanism]
+            salted = salted_password(mechanism, password, known.salt, known.iterations)
+            if credential_of(mechanism, salted, known.salt, known.iterations) == known:
+                return True
+        return False
+
+    def differing() -> list[str]:
+        users = read_users(path, runtime) if runtime.files.exists(path) else {}
+        return [name for name, password in users.items() if not can_log_in(name, password)]
+
+    no_effect = f"{_KEY} has no effect, because only the node that creates a cluster reads it"
+    try:
+        if names := await runtime.in_thread(differing):
+            log.warning(
+                "%s. These users lack the password in %s: %s. Use `sprawl-admin user create` or `user alter`",
+                no_effect,
+                path,
+                ", ".join(names),
+            )
+    except ConfigError as problem:
+        log.warning("%s: %s", no_effect, problem)
 
 
 def read_users(path: str, runtime: Runtime) -> Mapping[str, str]:

@@ -117,6 +117,11 @@ class Listeners:
         for listener in self._listeners:
             listener.end_throttling()
 
+    async def end_revoked_sessions(self) -> None:
+        """Call this when a credential may have been withdrawn."""
+        for listener in self._listeners:
+            await listener.end_revoked_sessions()
+
     def drain(self) -> None:
         """Stops reading requests. Requests that have arrived are still answered."""
         self._draining = True

@@ -9,7 +9,9 @@ from sprawl.controller.security_changes import AclChanges, TokenLifetimes
 from sprawl.handlers.acls import AclHandlers
 from sprawl.handlers.api import ApiHandlers
 from sprawl.handlers.credentials import ScramUserHandlers, TokenHandlers
+from sprawl.metadata.image import MetadataImage
 from sprawl.node.feature import NodeFeature, NodeParts
+from sprawl.node.initial_users import warn_if_without_effect
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.security.scram import TokenPasswords
 from sprawl_protocol.identifiers import new_uuid, text_of
@@ -36,9 +38,24 @@ class LoginsFeature(NodeFeature):
             ),
         )
 
+    async def start(self) -> None:
+        node = self._node
+        if node.config.sprawl_initial_users_file:
+            await warn_if_without_effect(node.config.sprawl_initial_users_file, node.image().security, node.runtime)
+
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         config = self._node.config
-        if not config.delegation_token_secret_key:
-            return {}
-        interval = config.delegation_token_expiry_check_interval_ms / 1000
-        return {"delegation tokens": self._controller.remove_expired_tokens(interval)}
+        tasks = {"revoked sessions": self._end_revoked_sessions()} if config.logins else {}
+        if config.delegation_token_secret_key:
+            interval = config.delegation_token_expiry_check_interval_ms / 1000
+            tasks["delegation tokens"] = self._controller.remove_expired_tokens(interval)
+        return tasks
+
+    async def _end_revoked_sessions(self) -> None:
+        def has_other_credentials(image: MetadataImage) -> bool:
+            return image.security.scram is not checked.scram or image.security.tokens is not checked.tokens
+
+        while True:
+            checked = self._node.image().security
+            await self._node.listeners.end_revoked_sessions()
+            await self._node.quorum.until(has_other_credentials)

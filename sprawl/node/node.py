@@ -241,6 +241,7 @@ class BrokerNode:
             given_up,
         )
         client_logins = ClientLogins(config.logins, runtime)
+        self._undo.push_async_callback(client_logins.close)
         counts = self.metrics.counters(
             "sprawl_logins_total", "Logins of clients and nodes.", "listener", "mechanism", "outcome"
         )
@@ -321,7 +322,7 @@ class BrokerNode:
         try:
             await quorum.caught_up()
             tokens = TokenPasswords(config.delegation_token_secret_key)
-            client_logins.open(ScramCredentials(lambda: quorum.image.security, tokens, secret, runtime))
+            client_logins.open(ScramCredentials(services.image, tokens, secret, runtime))
             self.start_step = "registering with the controller; the log has the reason if it refuses"
             await services.tiers.check_may_join()
             await services.records.lifecycle.register()

@@ -35,6 +35,7 @@ from sprawl_protocol.messages import (
 )
 
 MECHANISMS: Final = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
+DEFAULT_MECHANISM: Final = "SCRAM-SHA-512"
 _SALT_BYTES: Final = 24
 
 
@@ -61,23 +62,42 @@ async def list_users(cluster: ClusterQueries, *names: str) -> list[ListedUser]:
 
 
 async def set_password(
-    cluster: ClusterQueries, name: str, password: str, mechanism: str, iterations: int, *, new: bool
-) -> None:
-    """Sets the password of a new or an existing user, as `new` says."""
+    cluster: ClusterQueries,
+    name: str,
+    password: str,
+    mechanism: str | None,
+    iterations: int,
+    *,
+    new: bool,
+    end_sessions: bool = False,
+) -> list[str]:
+    """Sets the password of a new or an existing user, as `new` says. Returns the mechanisms that keep an old password.
+
+    Without a `mechanism`, the password counts for the default one, and replaces all passwords of the user."""
     there = await list_users(cluster, name)
     if new and there:
         raise ClusterRefusedError(f"user {name} exists; use `user alter` to change the password", CONFLICT)
     if not new and not there:
         raise ClusterRefusedError(f"user {name} does not exist; use `user create`", NOT_FOUND)
-    salt = cluster.random_bytes(_SALT_BYTES)
-    wanted = ScramCredentialUpsertion(
-        name=name,
-        mechanism=int(MECHANISMS[mechanism]),
-        iterations=iterations,
-        salt=salt,
-        salted_password=salted_password(MECHANISMS[mechanism], password, salt, iterations),
-    )
-    await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[wanted]))
+    present = there[0].mechanisms if there else []
+    changed = [mechanism] if mechanism else sorted({*present, DEFAULT_MECHANISM})
+    for sasl_name in changed:  # Kafka takes one change of a user in a request
+        salt = cluster.random_bytes(_SALT_BYTES)
+        wanted = ScramCredentialUpsertion(
+            name=name,
+            mechanism=int(MECHANISMS[sasl_name]),
+            iterations=iterations,
+            salt=salt,
+            salted_password=salted_password(MECHANISMS[sasl_name], password, salt, iterations),
+        )
+        ends_now = end_sessions and sasl_name == changed[-1]  # the caller's own session may be among them
+        answer = await _alter(cluster, AlterUserScramCredentialsRequest(upsertions=[wanted], end_sessions=ends_now))
+        if ends_now and not answer.sessions_ended:
+            raise ClusterRefusedError(
+                f"user {name} has the new password, but keeps its connections to brokers other than Sprawl 0.6.0 or "
+                "newer: restart these brokers"
+            )
+    return [sasl_name for sasl_name in present if sasl_name not in changed]
 
 
 async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
@@ -92,9 +112,12 @@ async def delete_users(cluster: ClusterQueries, names: list[str]) -> None:
             await _alter(cluster, AlterUserScramCredentialsRequest(deletions=[deletion]))
 
 
-async def _alter(cluster: ClusterQueries, request: AlterUserScramCredentialsRequest) -> None:
+async def _alter(
+    cluster: ClusterQueries, request: AlterUserScramCredentialsRequest
+) -> AlterUserScramCredentialsResponse:
     answer = await cluster.ask(request, AlterUserScramCredentialsResponse)
     must_all_succeed((f"user {result.user}", result) for result in answer.results)
+    return answer
 
 
 OTHERS: Final = "*"

@@ -12,6 +12,7 @@ import json
 import logging
 import math
 import re
+from asyncio.tasks import sleep
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Final
@@ -40,6 +41,7 @@ _BEARER: Final = re.compile(r"auth=bearer +([A-Za-z0-9._~+/-]+=*)", re.IGNORECAS
 _LATEST_MS: Final = 2**53
 log = logging.getLogger(__name__)
 _FETCH_SECONDS: Final = 5.0
+_LOOK_SECONDS: Final = 1.0
 _KEYS_MOST_BYTES: Final = 1024 * 1024
 _UNREADABLE: Final = (JoseError, KeyError, TypeError, ValueError, AttributeError, RecursionError)
 
@@ -207,17 +209,30 @@ class SigningKeys:
         self._fetching = asyncio.Lock()
         self._text = b""
         self._keys: KeySet | None = None
+        self._is_kept_fresh = False
+
+    async def keep_fresh(self) -> None:
+        """Fetches the keys whenever they are old, so that no login with a known key waits for the issuer."""
+        self._is_kept_fresh = True
+        while True:
+            await sleep(_LOOK_SECONDS)
+            await self._fetch_if_due(None)
 
     async def present(self, *, without: KeySet | None = None) -> KeySet:
         """Fetches keys if that is due. `without` are keys among which one was missing. Raises `KeysUnavailable`."""
+        if self._lacks_key(without) or not (self._is_kept_fresh or self._fetching.locked()):
+            await self._fetch_if_due(without)
+        if self._keys is None:
+            raise KeysUnavailable("the keys that sign tokens are not available")
+        return self._keys
+
+    def _lacks_key(self, without: KeySet | None) -> bool:
+        return self._keys is None or self._keys is without
+
+    async def _fetch_if_due(self, without: KeySet | None) -> None:
         async with self._fetching:
-            now = self._runtime.clock.monotonic()
-            missing = self._keys is None or self._keys is without
-            if self._refresh.is_due(now, key_is_missing=missing):
+            if self._refresh.is_due(self._runtime.clock.monotonic(), key_is_missing=self._lacks_key(without)):
                 await self._fetch()
-            if self._keys is None:
-                raise KeysUnavailable("the keys that sign tokens are not available")
-            return self._keys
 
     async def _fetch(self) -> None:
         before = self._text
@@ -265,7 +280,7 @@ class BearerTokens:
     def __init__(self, rules: BearerRules, runtime: Runtime) -> None:
         self.rules = rules
         self._clock = runtime.clock
-        self._keys = SigningKeys(rules, runtime)
+        self.keys = SigningKeys(rules, runtime)
 
     async def user_of(self, token: str) -> BearerUser:
         """Raises `InvalidToken`, `KeysUnavailable`."""
@@ -273,11 +288,11 @@ class BearerTokens:
 
     async def claims_of(self, token: str) -> Mapping[str, Any]:
         """Returns the claims of a valid token. Raises `InvalidToken`, `KeysUnavailable`."""
-        keys = await self._keys.present()
+        keys = await self.keys.present()
         try:
             claims = signed_claims(token, keys)
         except UnknownKey:
-            newer = await self._keys.present(without=keys)
+            newer = await self.keys.present(without=keys)
             if newer is keys:
                 raise
             claims = signed_claims(token, newer)

@@ -11,7 +11,7 @@ import hmac
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final, Protocol
 
@@ -51,6 +51,8 @@ class AuthenticatedClient:
     """The node, if the client is one."""
     expires_ms: int | None = None
     """End of the credential by the wall clock; None if it does not expire."""
+    is_revoked: Callable[[], bool] = field(default=lambda: False, compare=False)
+    """Returns True once the session must end, because its credential was withdrawn."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -35,6 +35,8 @@ log = logging.getLogger(__name__)
 
 _PROOF = frozenset(int(key).to_bytes(2, "big") for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE))
 _PROOF_SECONDS = 5.0
+_REVOKED_SECONDS = 1.0
+"""Time for the answers under way, one of which may be for the request that has revoked the session."""
 _RECEIPT = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 """An answer to no request. It tells the other end of a relay that its bytes arrive."""
 _RECEIPT_SECONDS = 0.75
@@ -353,6 +355,14 @@ class Connection(asyncio.BufferedProtocol):
             self.pace_reading()
         else:
             self.close()
+
+    def end_if_revoked(self) -> None:
+        client = None if self.context.login is None else self.context.login.client
+        if client is not None and not self._draining and client.is_revoked():
+            if not self.is_node:
+                self._complain(f"has lost its login as {client.principal}")
+            self.drain()
+            asyncio.get_running_loop().call_later(_REVOKED_SECONDS, self.abort)
 
     def close(self) -> None:
         if self._transport is not None:

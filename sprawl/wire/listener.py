@@ -20,6 +20,7 @@ from sprawl.runtime import Clock, ListeningSocket, Network
 from sprawl.runtime.interface import AcceptedSocket, ProtocolFactory
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, restarting
+from sprawl.runtime.turns import in_turns
 from sprawl.wire.admission import Admission, ConnectionLimits
 from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
@@ -119,6 +120,10 @@ class KafkaListener:
         """Call this when a quota has changed. Clients that still use too much are throttled again."""
         for connection in list(self._connections):
             connection.end_throttling()
+
+    async def end_revoked_sessions(self) -> None:
+        async for connection in in_turns(list(self._connections)):
+            connection.end_if_revoked()
 
     def drain(self) -> None:
         """Accepts no further connections and requests. Each connection closes once its last response is sent."""

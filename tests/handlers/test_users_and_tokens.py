@@ -50,7 +50,7 @@ class Served:
 
         self.access = Denying()
         passwords = TokenPasswords(key)
-        self.credentials = ScramCredentials(lambda: image().security, passwords, b"secret", runtime)
+        self.credentials = ScramCredentials(image, passwords, b"secret", runtime)
         ids = iter(f"token-{number}" for number in range(100))
         lifetimes = TokenLifetimes(1_000_000, 100_000)
         self.routes = {

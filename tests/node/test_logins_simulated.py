@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import base64
+from types import SimpleNamespace
+
 import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
+from sprawl.operations.users import delete_users, set_password
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.sasl import Credentials, SaslError, prove
 from sprawl_protocol.messages import (
     AlterUserScramCredentialsRequest,
     AlterUserScramCredentialsResponse,
+    CreateDelegationTokenRequest,
     ScramCredentialDeletion,
 )
 from tools.simulated_runtime import SimulatedRuntime, Simulation
@@ -21,6 +27,7 @@ USERS = "/etc/users"
 CONFIG = {
     "listeners": "SASL_PLAINTEXT://broker:9092",
     "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
+    "delegation.token.secret.key": "for tokens",
     "log.dirs": "/data",
     "sprawl.insecure": "true",
     "sprawl.initial.users.file": USERS,
@@ -71,3 +78,73 @@ def test_a_wrong_line_is_refused_by_its_number(text: str) -> None:
     with pytest.raises(ConfigError, match="line") as caught:
         parse_users(text, USERS)
     assert "secret" not in str(caught.value)
+
+
+def with_users(story) -> None:
+    """Gives a story the runtime, the node, and the queries of `admin`."""
+
+    async def main() -> None:
+        runtime = machine.runtime
+        runtime.files.make_dirs("/etc")
+        runtime.files.write_atomic(USERS, b"admin:nimda\nalice:ecila\n")
+        node = await started(runtime)
+        admin = await connected(runtime, "admin")
+        queries = SimpleNamespace(ask=lambda request, _: admin.request(request), random_bytes=runtime.token_bytes)
+        await story(runtime, node, queries)
+        await node.stop()
+
+    with Simulation(1) as world:
+        machine = world.node("broker")
+        world.run(main(), on=machine)
+
+
+@pytest.mark.parametrize("user", ["alice", "admin"])
+@pytest.mark.parametrize("end_sessions", [False, True])
+def test_a_new_password_replaces_all_old_ones_and_ends_sessions_if_asked(user, end_sessions) -> None:
+    async def story(runtime, node, queries) -> None:
+        client = await connected(runtime, user, "SCRAM-SHA-256")
+        await client.request(CreateDelegationTokenRequest())
+        assert not await set_password(queries, user, "fresh", None, 4096, new=False, end_sessions=end_sessions)
+        await asyncio.sleep(2)
+        assert client.connected == bool(node.image.security.tokens) == (not end_sessions)
+        for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512"):
+            with pytest.raises(SaslError):
+                await connected(runtime, user, mechanism)
+
+    with_users(story)
+
+
+def test_a_named_mechanism_leaves_the_other_password() -> None:
+    async def story(runtime, node, queries) -> None:
+        assert await set_password(queries, "alice", "fresh", "SCRAM-SHA-256", 4096, new=False) == ["SCRAM-SHA-512"]
+        await connected(runtime, "alice")
+
+    with_users(story)
+
+
+def test_a_deleted_user_loses_connections_and_tokens_although_the_name_returns() -> None:
+    async def story(runtime, node, queries) -> None:
+        former = await connected(runtime, "alice")
+        token = await former.request(CreateDelegationTokenRequest())
+        by_token = KafkaClient(runtime)
+        credentials = Credentials("SCRAM-SHA-512", token.token_id, base64.b64encode(token.hmac).decode(), by_token=True)
+        await by_token.connect("broker", 9092, lambda: prove(by_token, credentials, runtime.token_bytes(32)))
+        await delete_users(queries, ["alice"])
+        await set_password(queries, "alice", "ecila", None, 4096, new=True)
+        present = await connected(runtime, "alice")
+        await set_password(queries, "bob", "bob", None, 4096, new=True)
+        await asyncio.sleep(2)
+        assert (former.connected, by_token.connected, present.connected) == (False, False, True)
+
+    with_users(story)
+
+
+def test_wording_of_a_users_file_without_effect(caplog) -> None:
+    async def story(runtime, node, queries) -> None:
+        await node.stop()
+        assert "has no effect" not in caplog.text
+        runtime.files.write_atomic(USERS, b"admin:nimda\nalice:another\nbob:bob\n")
+        await (await started(runtime)).stop()
+        assert f"lack the password in {USERS}: alice, bob." in caplog.text
+
+    with_users(story)

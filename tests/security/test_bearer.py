@@ -309,3 +309,23 @@ def test_a_token_that_leaves_out_its_groups_has_unknown_ones() -> None:
     rules = SimpleNamespace(user_claim="sub", groups_claim="groups")
     claims = {"sub": "ann", "exp": 1, "_claim_names": {"groups": "src1"}}
     assert user_in(claims, rules).principal.groups == {UNKNOWN_GROUPS}
+
+
+def test_a_hanging_issuer_delays_no_login_with_a_known_key(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(world: World) -> None:
+        refreshing, now = asyncio.create_task(world.tokens.keys.keep_fresh()), world.runtime.clock.monotonic
+        await world.log_in(world.token())
+        monkeypatch.setattr(Issuer, "data_received", lambda *_: None)
+        for _ in range(30):
+            await asyncio.sleep(1)
+            began = now()
+            await world.log_in(world.token())
+            assert now() == began
+        monkeypatch.undo()
+        Issuer.body = jwks("two")
+        await asyncio.sleep(30)
+        with pytest.raises(InvalidToken, match="unknown key"):
+            await world.tokens.user_of(world.token())
+        refreshing.cancel()
+
+    play(story, sasl_oauthbearer_jwks_endpoint_refresh_ms="5000")

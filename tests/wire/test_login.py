@@ -13,7 +13,7 @@ import pytest
 from sprawl.config.access import ListenerLogins
 from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
 from sprawl.handlers.node_logins import NodeLogins
-from sprawl.metadata.security_image import NO_SECURITY
+from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import GOSSIP_MECHANISM, MECHANISM, PeerIdentity
@@ -51,7 +51,7 @@ class Client:
         nodes = NodeLogins(PeerIdentity(1, "directory", "cluster"), bytes(32), runtime, nodes_on)
         plain = ListenerLogins({"PLAIN": max_reauth_ms}, {"alice": "secret"})
         logins = ClientLogins({"PLAINTEXT": plain}, runtime)
-        logins.open(ScramCredentials(lambda: NO_SECURITY, TokenPasswords(None), b"", runtime))
+        logins.open(ScramCredentials(lambda: MetadataImage("cluster"), TokenPasswords(None), b"", runtime))
         self.harness = Harness(
             {
                 **LoginHandlers([nodes, logins], runtime.clock, LoginDelays(delay), self.count).routes(),

@@ -4,7 +4,21 @@ from __future__ import annotations
 
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.items import Items
-from sprawl_protocol.message import Request, Response, Struct, array, binary, field, int8, int16, int32, int64, string
+from sprawl_protocol.message import (
+    OWN_TAG,
+    Request,
+    Response,
+    Struct,
+    array,
+    binary,
+    boolean,
+    field,
+    int8,
+    int16,
+    int32,
+    int64,
+    string,
+)
 from sprawl_protocol.primitives import Buffer
 
 
@@ -70,6 +84,8 @@ class AlterUserScramCredentialsResponse(
 ):
     throttle_time_ms: int = field(int32, default=0)
     results: list[AlterUserScramCredentialsResult] = field(array(AlterUserScramCredentialsResult), default_factory=list)
+    sessions_ended: bool = field(boolean, default=False, tagged="0+", tag=OWN_TAG, ignorable=True)
+    """Sprawl's own: all brokers obey `end_sessions`."""
 
 
 class ScramCredentialDeletion(Struct):
@@ -95,6 +111,8 @@ class AlterUserScramCredentialsRequest(
 ):
     deletions: list[ScramCredentialDeletion] = field(array(ScramCredentialDeletion), default_factory=list)
     upsertions: list[ScramCredentialUpsertion] = field(array(ScramCredentialUpsertion), default_factory=list)
+    end_sessions: bool = field(boolean, default=False, tagged="0+", tag=OWN_TAG, ignorable=True)
+    """Sprawl's own: the users with a new password lose their connections and delegation tokens."""
 
 
 class AclDescription(Struct):

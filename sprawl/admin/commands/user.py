@@ -19,7 +19,7 @@ from sprawl.config.text_files import EncodingError
 from sprawl.contract.access import ChangedUser
 from sprawl.operations.acls import create_acls
 from sprawl.operations.errors import NOT_FOUND, USAGE
-from sprawl.operations.users import delete_users, list_users, set_password
+from sprawl.operations.users import DEFAULT_MECHANISM, delete_users, list_users, set_password
 
 app = typer.Typer()
 
@@ -76,7 +76,8 @@ def user_create(
     """
     wants = any((reads, group, writes, transaction))
     rules = granted(f"User:{name}", reads, group, writes, transaction) if wants else []
-    _set_password(where, name, mechanism, iterations, new=True)
+    password = _read_password()
+    run(where, lambda session: set_password(session, name, password, mechanism, iterations, new=True))
     rows = run(where, lambda session: create_acls(session, rules)) if rules else []
     if output is None:
         typer.echo(f"created user {name}")
@@ -90,26 +91,41 @@ def user_create(
 def user_alter(
     where: Target,
     name: User,
-    mechanism: With = Mechanism.SHA_512,
+    mechanism: Annotated[
+        Mechanism | None, typer.Option(help="Set the password of this mechanism only.", case_sensitive=False)
+    ] = None,
     iterations: Iterations = 4096,
+    end_sessions: Annotated[
+        bool, typer.Option("--end-sessions", help="Close the user's connections, and delete its delegation tokens.")
+    ] = False,
     output: OutputOption = None,
 ) -> None:
-    """Change a user's password, or add one for another mechanism. The command reads it as `create` does.
+    """Replace a user's password for all mechanisms. The command reads it as `create` does.
 
-    Example: `sprawl-admin user alter alice --mechanism SCRAM-SHA-256`
+    Example: `sprawl-admin user alter alice --end-sessions`
     """
-    _set_password(where, name, mechanism, iterations, new=False)
+    password = _read_password()
+    unchanged = run(
+        where,
+        lambda session: set_password(
+            session, name, password, mechanism, iterations, new=False, end_sessions=end_sessions
+        ),
+    )
     if output is None:
-        typer.echo(f"user {name} has a new password for {mechanism}")
+        typer.echo(f"user {name} has a new password for {mechanism or 'all its mechanisms'}")
     else:
-        show_one(ChangedUser(name, str(mechanism)), output)
+        show_one(ChangedUser(name, str(mechanism or DEFAULT_MECHANISM)), output)
+    if unchanged:
+        typer.echo(f"The earlier password still works with {', '.join(unchanged)}.", err=True)
+    if not end_sessions:
+        typer.echo("Open connections and delegation tokens stay valid; --end-sessions ends them.", err=True)
 
 
 @app.command("delete")
 def user_delete(
     where: Target, names: Annotated[list[str], typer.Argument(autocompletion=completion.users)], yes: Yes = False
 ) -> None:
-    """Delete users. Their ACLs remain. Without `--yes`, only show them.
+    """Delete users, with their connections and delegation tokens. Their ACLs remain. Without `--yes`, only show them.
 
     Example: `sprawl-admin user delete alice --yes`
     """
@@ -120,9 +136,9 @@ def user_delete(
     typer.echo(f"deleted {', '.join(names)}")
 
 
-def _set_password(where: Target, name: str, mechanism: Mechanism, iterations: int, *, new: bool) -> None:
+def _read_password() -> str:
     if sys.stdin.isatty():
-        password = typer.prompt("Password", hide_input=True, confirmation_prompt=True)
+        password: str = typer.prompt("Password", hide_input=True, confirmation_prompt=True)
     else:
         try:
             password = first_line()
@@ -130,4 +146,4 @@ def _set_password(where: Target, name: str, mechanism: Mechanism, iterations: in
             fail(f"The password on standard input {problem}.", USAGE)
     if not password:
         fail("The password is empty.", USAGE)
-    run(where, lambda session: set_password(session, name, password, mechanism, iterations, new=new))
+    return password

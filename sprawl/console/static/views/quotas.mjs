@@ -115,20 +115,25 @@ export function Quotas() {
 }
 
 function Password({ user, close, changed }) {
-  const [given, setGiven] = useState({ name: user ?? "", password: "", mechanism: "SCRAM-SHA-512", new: user === undefined });
+  const [given, setGiven] = useState({ name: user ?? "", password: "", mechanism: user === undefined ? "SCRAM-SHA-512" : "", new: user === undefined });
   const set = (name) => (event) => setGiven({ ...given, [name]: event.target.value });
   const [grant, setGrant] = useState(NO_GRANT);
   const save = async () => {
     const wanted = given.new ? grantOf(grant) : null;
-    await ask("POST", "/v1/users", wanted ? { ...given, grant: wanted } : given);
+    await ask("POST", "/v1/users", { ...given, mechanism: given.mechanism || undefined, grant: wanted || undefined });
     changed();
   };
   return html`<${FormDialog} title=${given.new ? "Add a user" : "Change a password"} verb="Save" act=${save} close=${close} ready=${Boolean(given.name && given.password)}>
     <${Field} label="Name"><input value=${given.name} disabled=${!given.new} onInput=${set("name")} spellcheck="false" autocomplete="off" /><//>
     <${Field} label="Password"><input type="password" value=${given.password} onInput=${set("password")} autocomplete="new-password" /><//>
     <${Field} label="Logs in with">
-      <select value=${given.mechanism} onInput=${set("mechanism")}><option>SCRAM-SHA-512</option><option>SCRAM-SHA-256</option></select>
+      <select value=${given.mechanism} onInput=${set("mechanism")}>
+        ${!given.new && html`<option value="">All its mechanisms</option>`}<option>SCRAM-SHA-512</option><option>SCRAM-SHA-256</option>
+      </select>
     <//>
+    ${!given.new && html`<label class="check">
+      <input type="checkbox" checked=${given.end_sessions} onInput=${(event) => setGiven({ ...given, end_sessions: event.target.checked })} /> End its connections and delegation tokens
+    </label>`}
     ${given.new && html`<${GrantFields} grant=${grant} change=${setGrant} />`}
   <//>`;
 }
