@@ -49,12 +49,12 @@ class Signed:
 
 
 class Authority:
-    def __init__(self, name: str = "Test CA", root: Authority | None = None) -> None:
+    def __init__(self, name: str = "Test CA", root: Authority | None = None, *, days: float = 3650) -> None:
         """`root` signs the certificate; without it, the authority does so itself."""
         self.key = ec.generate_private_key(ec.SECP256R1())
         self.name = named(CN=name)
         signer = root or self
-        self.certificate = _certificate(self.name, signer.name, self.key, signer.key, (), ca=True, days=30)
+        self.certificate = _certificate(self.name, signer.name, self.key, signer.key, (), ca=True, days=days)
 
     def sign(
         self,

@@ -18,17 +18,21 @@ _CERTIFICATE_DAYS: Final = 14
     Level.WARNING,
     after=60,
     expr=f"sprawl_certificate_expiry_seconds < {_CERTIFICATE_DAYS} * 86400",
-    summary="the certificate of listener $listener on $instance expires in less than two weeks: replace its file",
+    summary="the certificate of listener $listener on $instance, or its CA, expires in less than two weeks",
 )
 def certificate_expiring(watch: WatchedNode) -> Conditions:
     """The certificate of a listener expires in less than two weeks. Clients will then refuse it. Replace the file in
     `ssl.keystore.location`. The node reads it within ten seconds without a restart, and logs the new expiry date
-    ([renewal](security.md#certificates))."""
+    ([renewal](security.md#certificates)). The alert also fires for an authority (CA) of that certificate, or of
+    clients' certificates, and names it: [change the authority](how-to/new-authority.md)."""
     for listener, seconds in watch.certificates().items():
         if (days := seconds / 86_400) < _CERTIFICATE_DAYS:
             state = f"expires in {days:.1f} days" if days > 0 else "has expired: clients refuse it"
             cause = f"certificate of listener {listener} {state}"
             step = "replace its file, without a restart"
+            if authority := watch.limiting_authorities().get(listener):
+                cause = f"authority {authority} of listener {listener} {state}"
+                step = "renew or replace the authority in the key store and the trust store (how-to/new-authority.md)"
             yield ActiveCondition(Subject(SubjectType.LISTENER, listener), days, cause, step)
 
 

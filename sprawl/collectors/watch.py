@@ -81,6 +81,7 @@ class Watch:
         certificates: Callable[[], Mapping[str, float]] = dict,
         refused_certificates: Callable[[], Mapping[str, str]] = dict,
         gossip: Callable[[], Iterable[tuple[GossipMember, State]]] = tuple,
+        limiting_authorities: Callable[[], Mapping[str, str]] = dict,
     ) -> None:
         """`certificates` returns the seconds until the certificate of each listener expires, `refused_certificates` the
         reasons why listeners keep theirs, `gossip` the members that gossip knows."""
@@ -89,6 +90,7 @@ class Watch:
         self.loop_use = loop_use
         self.certificates = certificates
         self.refused_certificates = refused_certificates
+        self.limiting_authorities = limiting_authorities
         self.filling = DiskFilling()
         self.alerts = Alerts()
         self.start_step = ""
@@ -356,7 +358,7 @@ class Watch:
             "Bytes of records on this node's disk.",
             lambda: sum(each.log.size_bytes for each in services.records.partitions),
         )
-        expiry = "Seconds until the certificate of a listener expires."
+        expiry = "Seconds until the certificate of a listener, or an authority that it needs, expires."
         registry.gauges_by("listener", "sprawl_certificate_expiry_seconds", expiry, self.certificates)
         registry.table(
             "sprawl_certificate_refused",

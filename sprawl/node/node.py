@@ -40,7 +40,7 @@ from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
-from sprawl.node.peer_addresses import call_absent_brokers, know_peers, meet_seeds
+from sprawl.node.peer_addresses import active_peers, call_absent_brokers, know_peers, meet_seeds
 from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.node.stamps_feature import refuse_running_original, stale_directory
@@ -339,6 +339,7 @@ class BrokerNode:
 
         if config.uses_tls:
             self.certificates.present = services.present
+            self.certificates.peers = partial(active_peers, quorum)
             self._run(self.certificates.run(), "certificates")
         for feature in services.features:
             for name, work in feature.tasks().items():

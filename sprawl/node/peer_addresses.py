@@ -69,3 +69,8 @@ async def call_absent_brokers(peers: PeerConnections, quorum: MetadataQuorum) ->
                 with contextlib.suppress(ClientError):
                     await peers.identity_at(address.host, address.port)
         absent = set(fenced)
+
+
+def active_peers(quorum: MetadataQuorum) -> dict[int, Address]:
+    others = (broker for broker in quorum.image.brokers.values() if broker.id != quorum.node_id and not broker.fenced)
+    return {broker.id: address for broker in others if (address := peer_address(broker))}

@@ -1,6 +1,6 @@
 """TLS of one listener: its certificate, the clients that it trusts, and their principals.
 
-`context` stays the same object for the life of a listener, because a server takes only one. `renew` replaces the stores
+`context` stays the same object for the life of a listener, because a server takes only one. `use` replaces the stores
 for new connections; open connections keep those they began with.
 """
 
@@ -11,8 +11,10 @@ import logging
 import posixpath
 import ssl
 from collections.abc import Callable, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from functools import cached_property
 from typing import Any, Final, TypeVar
 
 from cryptography import x509
@@ -24,6 +26,7 @@ from sprawl.config.definitions import ConfigError
 from sprawl.runtime import FileSystem
 from sprawl.runtime.real.files import readable_path
 from sprawl.security.access import ANONYMOUS, Principal
+from sprawl.security.certificate_chains import authorities_in_force, broken_link, end_of, whole_chain
 from sprawl.security.certificate_principals import PrincipalMapping, subject_of
 from sprawl.security.key_stores import KeyStore, KeyStoreError, read_key_store, read_trust_store, trust
 
@@ -32,6 +35,7 @@ log = logging.getLogger(__name__)
 R = TypeVar("R")
 
 _LOCATIONS: Final = ("ssl.keystore.location", "ssl.truststore.location")
+_ROUND_TRIPS: Final = 3
 _VERIFY: Final = {"none": ssl.CERT_NONE, "requested": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 _VERSIONS: Final = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_3}
 _TLS_1_3_SUITES: Final = frozenset({"TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"})
@@ -68,10 +72,37 @@ class ServerContext(ssl.SSLContext):
     certificate_hash: bytes
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class TlsStores:
     key_store: KeyStore
     trusted: tuple[x509.Certificate, ...]
+
+    @cached_property
+    def chain(self) -> list[x509.Certificate]:
+        return whole_chain(self.key_store.chain, self.trusted)
+
+    def verifying_context(self) -> ssl.SSLContext:
+        """Returns a context for a client that shows this certificate, and trusts only these authorities."""
+        context = unverifying_context(self.key_store)
+        context.verify_mode = ssl.CERT_REQUIRED
+        trust(context, self.trusted)
+        return context
+
+    def refusal_by_peer(self) -> str:
+        """Returns the reason why a node with the same stores refuses this one as its client; empty if it does not."""
+        context = server_context(self.key_store)
+        context.verify_mode = ssl.CERT_REQUIRED
+        trust(context, self.trusted)
+        to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+        server = context.wrap_bio(to_server, to_client, server_side=True)
+        client = unverifying_context(self.key_store).wrap_bio(to_client, to_server)
+        try:
+            for end in (client, server) * _ROUND_TRIPS:
+                with suppress(ssl.SSLWantReadError):
+                    end.do_handshake()
+        except ssl.SSLError as problem:
+            return _reason(problem)
+        return ""
 
 
 class ListenerTls:
@@ -107,12 +138,20 @@ class ListenerTls:
         return self._client
 
     @property
-    def expiry(self) -> datetime:
-        """The time at which the certificate or its issuer's expires.
+    def stores(self) -> TlsStores:
+        return self._stores
 
-        Authorities above may have expired: clients that know a newer certificate of theirs do not care.
-        """
-        return min(each.not_valid_after_utc for each in self._stores.key_store.chain[:2])
+    def first_to_expire(self, since: datetime) -> x509.Certificate:
+        """Returns the certificate of the chain, or the authority of clients, that ends first.
+
+        Authorities of clients that had expired before `since` are remains, and do not count."""
+        of_clients = () if self._client_auth == "none" else authorities_in_force(self._stores.trusted, since)
+        return min((*self._stores.chain, *of_clients), key=end_of)
+
+    @property
+    def checks_nodes(self) -> bool:
+        """True if nodes connect to this listener, and need its trust store to accept their certificates."""
+        return self._client_auth != "none" and self.name == self._config.endpoints[0].name
 
     def principal_of(self, certificate: bytes | None) -> Principal:
         """Returns the principal of a client by its DER certificate. Raises `PrincipalRefused`."""
@@ -140,10 +179,13 @@ class ListenerTls:
         """Reads the stores; may block. Raises `ConfigError`."""
         return TlsStores(self._key_store(), self._trusted())
 
-    def renew(self, stores: TlsStores, now: datetime) -> bool:
-        """Lets new connections use these stores. Returns False if nothing has changed. Raises `ConfigError`."""
-        if stores == self._stores:
-            return False
+    def use(self, stores: TlsStores, context: ssl.SSLContext) -> None:
+        """Lets new connections use these stores."""
+        self.context.present = context
+        self._stores, self._client = stores, None
+
+    def checked_context(self, stores: TlsStores, now: datetime) -> ssl.SSLContext:
+        """Returns the context for `use`; may block. Raises `ConfigError` if the stores must not replace the present."""
         self._refuse_unusable(stores, now)
         present, new = self._stores.key_store.certificate, stores.key_store.certificate
         if not self._config.ssl_allow_dn_changes and new.subject != present.subject:
@@ -159,23 +201,29 @@ class ListenerTls:
                 f"the new certificate lacks {', '.join(sorted(missing))}. If this is intended, set "
                 "ssl.allow.san.changes=true.",
             )
-        self.context.present = self._context_of(stores)
-        self._stores, self._client = stores, None
-        return True
+        context = self._context_of(stores)
+        if self.checks_nodes and (refusal := stores.refusal_by_peer()) and not self._stores.refusal_by_peer():
+            raise self._error(
+                "ssl.truststore.location",
+                f"nodes would refuse each other ({refusal}). The trust store of each node needs the authority of the "
+                f"node's certificate, {stores.key_store.chain[-1].issuer.rfc4514_string()}.",
+            )
+        return context
 
     def _refuse_unusable(self, stores: TlsStores, now: datetime) -> None:
         """Refuses stores with which clients would fail, if they do not fail with the present ones. Raises
         `ConfigError`."""
         present, new = self._stores.key_store.chain, stores.key_store.chain
-        problem = _invalid(new[:2], now) or _not_for_servers(new)
-        if _invalid(present[:2], now) or _not_for_servers(present):
+        lacks_issuer = len(new) == 1 and not any(root.subject == root.issuer for root in stores.chain[1:])
+        problem = _invalid(stores.chain, now) or _not_for_servers(new) or broken_link(stores.chain)
+        if _invalid(self._stores.chain, now) or _not_for_servers(present) or broken_link(self._stores.chain):
             problem = ""  # nothing gets worse
         elif not problem and self._nodes_log_in_with(present[0]) and not self._nodes_log_in_with(new[0]):
             problem = (
                 "the certificate is only for servers, but nodes show it to each other as clients: get one with the "
                 "extended key usage clientAuth, too. If the cluster has only this node, restart it"
             )
-        elif not problem and len(new) == 1 and any(each.subject != each.issuer for each in present[1:]):
+        elif not problem and lacks_issuer and any(each.subject != each.issuer for each in present[1:]):
             problem = (
                 f"has no certificate of its issuer {new[0].issuer.rfc4514_string()}, which clients may not know: "
                 "add it to the file. If they know this issuer, restart the node"
@@ -187,8 +235,7 @@ class ListenerTls:
             raise self._error("ssl.truststore.location", "has no valid certificate.")
 
     def _nodes_log_in_with(self, certificate: x509.Certificate) -> bool:
-        is_checked = self._client_auth != "none" and self.name == self._config.endpoints[0].name
-        return is_checked and _is_for(certificate, ExtendedKeyUsageOID.CLIENT_AUTH)
+        return self.checks_nodes and _is_for(certificate, ExtendedKeyUsageOID.CLIENT_AUTH)
 
     def _key_store(self) -> KeyStore:
         config = self._config

@@ -45,6 +45,10 @@ class Node:
     def replace(self, signed: Signed) -> None:
         signed.pem(self.file)
 
+    async def refusal(self) -> str:
+        await self.certificates.renew()
+        return self.certificates.refused.get("SSL", "")
+
     def shown(self) -> x509.Certificate:
         """Returns the certificate that a new client sees."""
         _, client = handshake(self.listener.context, trusting(CA))
@@ -80,18 +84,14 @@ async def test_a_new_certificate_is_used_without_a_restart(directory: Path, capl
         (CA.sign("broker", "localhost"), "ssl.allow.san.changes"),
     ],
 )
-def test_another_subject_or_fewer_names_need_permission(directory: Path, other: Signed, setting: str) -> None:
+async def test_another_subject_or_fewer_names_need_permission(directory: Path, other: Signed, setting: str) -> None:
     node = Node(directory)
     node.replace(other)
-    with pytest.raises(ConfigError, match=setting):
-        node.listener.renew(node.listener.read(), datetime.now(UTC))
+    assert setting in await node.refusal()
     assert node.shown() != other.certificate
     permissive = Node(directory, **{setting: "true"})
     permissive.replace(other)
-    assert (
-        permissive.listener.renew(permissive.listener.read(), datetime.now(UTC))
-        and permissive.shown() == other.certificate
-    )
+    assert not await permissive.refusal() and permissive.shown() == other.certificate
 
 
 @pytest.mark.parametrize(
@@ -180,13 +180,13 @@ def test_client_certificates_are_required_requested_or_ignored(directory: Path) 
             principal(node, own)
 
 
-def test_a_trust_store_may_hold_an_authority_without_its_root(directory: Path) -> None:
+async def test_a_trust_store_may_hold_an_authority_without_its_root(directory: Path) -> None:
     issuing = Authority("Issuing CA", CA)
     ann = issuing.sign("ann").pem(directory / "ann.pem")
     trusted = issuing.file(directory / "issuing.pem")
     node = Node(directory, ssl_client_auth="required", ssl_truststore_location=trusted)
     node.replace(issuing.sign("broker", "localhost", "127.0.0.1"))
-    assert node.listener.renew(node.listener.read(), datetime.now(UTC))
+    assert not await node.refusal()
     client = client_context({"ssl.truststore.location": trusted, "ssl.keystore.location": ann})
     server, _ = handshake(node.listener.context, client)
     assert node.listener.principal_of(server.getpeercert(binary_form=True)) == Principal("User", "CN=ann")
@@ -228,14 +228,14 @@ def test_a_version_of_tls_without_a_listed_suite_is_off(directory: Path, suites:
     assert server.version() == version
 
 
-def test_an_expired_authority_above_the_issuer_raises_no_alert(directory: Path) -> None:
+async def test_an_expired_authority_above_the_issuer_raises_no_alert(directory: Path) -> None:
     expired = Authority("Old root")
     expired.certificate = _expired(expired)
     issuing = Authority("Issuing CA", expired)
     signed = issuing.sign("broker", "localhost", "127.0.0.1")
     node = Node(directory)
     node.file.write_text(signed.key_pem() + signed.certificate_pem + issuing.pem + expired.pem)
-    assert node.listener.renew(node.listener.read(), datetime.now(UTC))
+    assert not await node.refusal()
     assert node.certificates.seconds_left()["SSL"] > 0
     node.runtime.close()
 
@@ -270,3 +270,35 @@ async def test_a_certificate_for_another_purpose_replaces_no_good_one(
     await node.certificates.renew()
     assert node.shown() == (present if words else new.certificate)
     assert words in node.certificates.refused.get("SSL", "")
+
+
+@pytest.mark.parametrize("place", ["trusted root", "second intermediate", "authority of clients"])
+async def test_the_earliest_end_of_the_chain_is_watched(place: str, directory: Path) -> None:
+    node = Node(directory, ssl_client_auth="required" if place == "authority of clients" else "none")
+    ending = Authority("Ending", CA if place == "second intermediate" else None, days=5)
+    issuing = Authority("Issuing CA", CA if place == "authority of clients" else ending)
+    signed = issuing.sign("broker", "localhost", "127.0.0.1")
+    node.file.write_text(signed.key_pem() + signed.certificate_pem + issuing.pem)
+    with (node.file if place == "second intermediate" else directory / "ca.pem").open("a") as file:
+        file.write(ending.pem)
+    assert not await node.refusal()
+    assert round(node.certificates.seconds_left()["SSL"] / 86_400) == 5
+    assert node.certificates.limiting_authorities() == {"SSL": "CN=Ending"}
+
+
+async def test_stores_with_which_nodes_would_refuse_each_other_are_refused(directory: Path) -> None:
+    node = Node(directory, listeners="SSL://127.0.0.1:9093", ssl_client_auth="required")
+    namesake = Authority()
+    namesake.file(directory / "ca.pem")
+    assert "nodes would refuse each other" in await node.refusal()
+    CA.file(directory / "ca.pem")
+    node.replace(namesake.sign("broker", "localhost", "127.0.0.1"))
+    assert "nodes would refuse each other" in await node.refusal()
+    namesake.file(directory / "ca.pem")
+    assert not await node.refusal()
+
+
+async def test_a_chain_with_the_former_key_of_its_issuer_is_refused(directory: Path) -> None:
+    node, signed = Node(directory), Authority("Issuing CA", CA).sign("broker", "localhost", "127.0.0.1")
+    node.file.write_text(signed.key_pem() + signed.certificate_pem + ISSUING.pem)
+    assert "signed with another key" in await node.refusal()
