@@ -77,8 +77,9 @@ def no_controller(watch: WatchedNode) -> Conditions:
         return
     cause = f"this node has reached no controller for {duration_text(seconds)} and learns of no new leaders or topics"
     step = (
-        "start voters until a majority runs, or repair the network between them and this node. If most voters are "
-        "lost for good, use `sprawl recover-quorum`"
+        "start voters until a majority runs, or repair the network between them and this node. If they have new "
+        "addresses, name these in sprawl.seeds. Only if the disks of most voters are lost for good, use "
+        "`sprawl recover-quorum`"
     )
     if len(watch.services.quorum.voters) == 1:
         step = "start the only voter. If it is this node, check its disk or, without one, its object store"

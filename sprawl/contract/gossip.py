@@ -18,3 +18,5 @@ class GossipFinding(Struct):
 
 
 GOSSIP_FINDINGS: Final = NodeCall[NoQuery, list[GossipFinding]]("gossip-findings")
+PEER_ADDRESSES: Final = NodeCall[dict[int, tuple[str, int]], None]("peer-addresses", seconds=2.0, lane="addresses")
+"""Tells a node the addresses that the sender uses for all nodes, and its own."""

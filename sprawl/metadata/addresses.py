@@ -1,7 +1,7 @@
 """Knows the addresses of other nodes, from several sources, the freshest source first.
 
-Sources are gossip, the metadata image, the voters' record and answers of nodes. Addresses are only hints: a node proves
-its identity on each connection.
+Sources are the metadata image, the saved addresses, the voters' record and other nodes. Addresses are only hints: a
+node proves its identity on each connection.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ HTTP_LABEL: Final = "SPRAWL-HTTP"
 """The same for the URL of the broker's HTTP listener."""
 _WITH_TLS: Final = (1, 3)
 """SSL and SASL_SSL, as `ListenerImage` has them."""
+_REPORTS_KEPT: Final = 4
 Source = Callable[[int], Address | None]
 
 
@@ -70,7 +71,8 @@ class AddressBook:
         self._me = me
         self.sources: list[Source] = []
         """Each is asked for the addresses that earlier ones lack."""
-        self.reported: dict[int, Address] = {}
+        self.reported: dict[int, list[Address]] = {}
+        """Addresses that other nodes have told, the latest first."""
         self._met: dict[int, tuple[Address, Address | None]] = {}
         """The address at which a node proved its identity, and the address that the sources gave at that time."""
         self.seeds = tuple(seeds)
@@ -79,7 +81,7 @@ class AddressBook:
     def learn(self, node_id: int, address: Address) -> None:
         """Another node says so: used where no source knows better."""
         if node_id != self._me and address.host and 0 < address.port < 1 << 16:
-            self.reported[node_id] = address
+            self.reported[node_id] = list(dict.fromkeys([address, *self.reported.get(node_id, ())]))[:_REPORTS_KEPT]
 
     def met(self, node_id: int, address: Address) -> None:
         """A node proved its identity there, or leads the metadata quorum from there. This outranks every source
@@ -92,7 +94,12 @@ class AddressBook:
         met, recorded_then = self._met.get(node_id, (None, None))
         if met is not None and recorded == recorded_then:
             return met
-        return recorded or self.reported.get(node_id)
+        return recorded or next(iter(self.reported.get(node_id, ())), None)
+
+    def all_of(self, node_id: int) -> list[Address]:
+        """Returns each known address of a node: the one in use, and then the newest first."""
+        known = [self.of(node_id), *self.reported.get(node_id, ()), *(source(node_id) for source in self.sources)]
+        return list(dict.fromkeys(filter(None, known)))
 
     def _recorded(self, node_id: int) -> Address | None:
         for source in self.sources:

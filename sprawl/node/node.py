@@ -40,7 +40,7 @@ from sprawl.node.initial_users import initial_users
 from sprawl.node.listeners import Listeners
 from sprawl.node.load import LoadMeter, ProcessCounts
 from sprawl.node.membership import Membership
-from sprawl.node.peer_addresses import active_peers, call_absent_brokers, know_peers, meet_seeds
+from sprawl.node.peer_addresses import PeerSearch, active_peers, know_peers
 from sprawl.node.recovery_guard import RecoveryGuard, given_up_by
 from sprawl.node.services import UNAUTHENTICATED, Services, bootstrap_routes
 from sprawl.node.stamps_feature import refuse_running_original, stale_directory
@@ -88,7 +88,9 @@ SETTINGS_KEY = "settings_for_recovery"
 """Name in the state for the settings that `recover-quorum` needs, because operators run it without them."""
 _NO_CONTROLLER = (
     "waiting for the controller: start voters until a majority runs, or repair the network between them and this "
-    "node. If most voters are lost for good, stop this node and run `sprawl recover-quorum`"
+    "node. If they have new addresses, name these in sprawl.seeds. If the cluster has a new secret, copy it here. "
+    "`sprawl-admin cluster doctor` at another node tells more. If no other node is left, read operations.md, "
+    "'A majority of the voters is lost'"
 )
 _NO_STORE = "waiting for the object store (sprawl.tier.url), which has the metadata of this broker"
 
@@ -316,18 +318,16 @@ class BrokerNode:
             callback(services, self._routes, self._listeners)
         # Other nodes need the controller while this one opens its logs.
         self._run(services.metadata.controller.periodic_tasks.run(), "controller")
-        looking = asyncio.create_task(meet_seeds(peers, addresses), name="seeds")
+        search = PeerSearch(services, services.metadata, addresses)
+        self._run(search.run(), "the search for other nodes")
         waiting = _NO_CONTROLLER if stored is None else _NO_STORE
         self.start_step = waiting
-        try:
-            await quorum.caught_up()
-            tokens = TokenPasswords(config.delegation_token_secret_key)
-            client_logins.open(ScramCredentials(services.image, tokens, secret, runtime))
-            self.start_step = "registering with the controller; the log has the reason if it refuses"
-            await services.tiers.check_may_join()
-            await services.records.lifecycle.register()
-        finally:
-            await cancel_all([looking])
+        await quorum.caught_up()
+        tokens = TokenPasswords(config.delegation_token_secret_key)
+        client_logins.open(ScramCredentials(services.image, tokens, secret, runtime))
+        self.start_step = "registering with the controller; the log has the reason if it refuses"
+        await services.tiers.check_may_join()
+        await services.records.lifecycle.register()
 
         for feature in services.features:
             self.start_step = feature.start_step or self.start_step
@@ -348,7 +348,7 @@ class BrokerNode:
         self._undo.push_async_callback(membership.stop)
         self._run(membership.run(), "membership")
         self._run(membership.compare_clocks(), "clocks")
-        self._run(call_absent_brokers(peers, quorum), "calls to absent brokers")
+        self._run(search.call_absent_brokers(), "calls to absent brokers")
         self.start_step = waiting
         await services.records.lifecycle.until_active()
         await services.records.partitions.served(quorum.image.offset)

@@ -82,7 +82,9 @@ class MetadataQuorum:
         self._term = LeaderTerm(self._replica, self._proposals, [*features, *founding])
         peers, addresses, my_address = dependencies.peers, dependencies.addresses, dependencies.my_address
         self.service = QuorumService(self._replica, addresses, my_address)
-        self._follower = Follower(self._replica, peers, addresses, self._others, self._snapshot_installed, self._heard)
+        self._follower = Follower(
+            self._replica, peers, addresses, self.other_nodes, self._snapshot_installed, self._heard
+        )
         self._votes = VoteRequests(self._replica, peers, my_address)
         self._snapshots = Snapshotting(metadata_log, self._history, clock, policy)
         self._subscribers: list[Subscriber] = []
@@ -352,7 +354,7 @@ class MetadataQuorum:
             log.exception("following the metadata broke; this is a bug")
             self._fail(f"this node cannot follow the metadata: {problem!r}")
 
-    def _others(self) -> list[int]:
+    def other_nodes(self) -> list[int]:
         """Returns the nodes that may know the leader."""
         told = self._dependencies.addresses.reported
         return sorted({*self.voters.ids, *self.image.brokers, *told} - {self.node_id})

@@ -94,8 +94,9 @@ class Certificates:
         raise ConfigError(
             "ssl.truststore.location",
             None,
-            f"listener {listener.name}: this node and node {', '.join(map(str, nodes))} would refuse each other. Let all "
-            "nodes trust the old and the new authority, until all have new certificates. Do not restart this node before.",
+            f"listener {listener.name}: this node and node {', '.join(map(str, nodes))} would refuse each other. "
+            "Let all nodes trust the old and the new authority, until all have new certificates. Do not restart this "
+            "node before.",
         )
 
     async def _try_stores(self, listener: ListenerTls, stores: TlsStores) -> list[int]:
@@ -142,7 +143,7 @@ class Certificates:
         return {each.name: end_of(each.first_to_expire(self._started_at)).timestamp() - now for each in self._listeners}
 
     def limiting_authorities(self) -> dict[str, str]:
-        """Returns the name of the authority that expires first, for the listeners whose own certificate lasts longer."""
+        """Returns the name of the authority that expires first, for listeners whose own certificate lasts longer."""
         return {
             listener.name: first.subject.rfc4514_string()
             for listener in self._listeners

@@ -36,3 +36,12 @@ def test_a_node_that_proved_itself_at_a_new_address_is_found_there_until_the_rec
     assert book.of(2) == new
     recorded[2] = later
     assert book.of(2) == later
+
+
+def test_all_known_addresses_are_offered_the_newest_first() -> None:
+    in_image, as_voter, told, told_later = (Address(f"10.0.0.{number}", 9092) for number in range(4))
+    book = AddressBook(1)
+    book.sources += [{2: in_image}.get, {2: as_voter}.get]
+    for address in (told, in_image, told_later):
+        book.learn(2, address)
+    assert book.all_of(2) == [in_image, told_later, told, as_voter]

@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 from types import SimpleNamespace
 
 import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
+from sprawl.handlers.login import ScramCredentials
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
 from sprawl.operations.users import delete_users, set_password
+from sprawl.security.scram import ScramMechanism, ScramUser, TokenPasswords
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.sasl import Credentials, SaslError, prove
 from sprawl_protocol.messages import (
@@ -126,15 +127,15 @@ def test_a_deleted_user_loses_connections_and_tokens_although_the_name_returns()
     async def story(runtime, node, queries) -> None:
         former = await connected(runtime, "alice")
         token = await former.request(CreateDelegationTokenRequest())
-        by_token = KafkaClient(runtime)
-        credentials = Credentials("SCRAM-SHA-512", token.token_id, base64.b64encode(token.hmac).decode(), by_token=True)
-        await by_token.connect("broker", 9092, lambda: prove(by_token, credentials, runtime.token_bytes(32)))
+        credentials = ScramCredentials(lambda: node.image, TokenPasswords("for tokens"), b"secret", runtime)
+        by_token, _ = await credentials.of(ScramUser(token.token_id, by_token=True), ScramMechanism(2))
+        assert not by_token.is_revoked()
         await delete_users(queries, ["alice"])
         await set_password(queries, "alice", "ecila", None, 4096, new=True)
         present = await connected(runtime, "alice")
         await set_password(queries, "bob", "bob", None, 4096, new=True)
         await asyncio.sleep(2)
-        assert (former.connected, by_token.connected, present.connected) == (False, False, True)
+        assert (former.connected, by_token.is_revoked(), present.connected) == (False, True, True)
 
     with_users(story)
 

@@ -65,7 +65,8 @@ def _no_controller(facts: Facts, voters: Sequence[Subject]) -> Finding:
         cause += f". A majority of the voters does not answer: {brokers_named(facts.away_voters)}"
     step = (
         "start voters until a majority runs, each with its data directory, or repair the network between them. If "
-        "their disks are lost for good, stop the surviving nodes, and see the plan on their machine"
+        "they have new addresses, name these in sprawl.seeds. Only if their disks are lost for good, "
+        "stop the surviving nodes, and see the plan on their machine"
     )
     return NO_MAJORITY.about(voters, cause, step, shlex.join(["sprawl", "recover-quorum", *_recovery_options(facts)]))
 

@@ -131,7 +131,7 @@ function Password({ user, close, changed }) {
         ${!given.new && html`<option value="">All its mechanisms</option>`}<option>SCRAM-SHA-512</option><option>SCRAM-SHA-256</option>
       </select>
     <//>
-    ${!given.new && html`<label class="check">
+    ${!given.new && html`<label>
       <input type="checkbox" checked=${given.end_sessions} onInput=${(event) => setGiven({ ...given, end_sessions: event.target.checked })} /> End its connections and delegation tokens
     </label>`}
     ${given.new && html`<${GrantFields} grant=${grant} change=${setGrant} />`}
