@@ -23,6 +23,7 @@ from sprawl.admin.target import bootstrap_address
 from sprawl.config import listeners
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.secret_rotation import SecretRotation
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
@@ -228,6 +229,9 @@ class Session:
 
     async def backup(self) -> ClusterBackup | None:
         return await self._get_if_served("/v1/backup", ClusterBackup)
+
+    async def secret_rotation(self) -> SecretRotation | None:
+        return await self._get_if_served("/v1/secret", SecretRotation)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         return await self._get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []

@@ -173,3 +173,14 @@ def unwatched_alert(node: int) -> Alert:
 
 def one_of(brokers: Sequence[int]) -> str:
     return f"broker {brokers[0]}" if len(brokers) == 1 else f"one of the brokers {', '.join(map(str, brokers))}"
+
+
+@AlertKind("SprawlSecretChangeUnfinished", Level.WARNING, after=3600)
+def secret_change_unfinished(watch: WatchedNode) -> Conditions:
+    """For an hour, this node has accepted several cluster secrets, or could not use the file of the secret. The doctor
+    names the next [step of the change](how-to/leaked-credential.md#the-clusters-secret)."""
+    secret = watch.services.secret
+    if secret.problem:
+        yield ActiveCondition(THIS_NODE, 1, f"the file of the secret is unusable: {secret.problem}", "correct the file")
+    elif secret.is_rotating:
+        yield ActiveCondition(THIS_NODE, 1, "the old cluster secret still counts", "follow the doctor's next step")

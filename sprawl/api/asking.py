@@ -27,6 +27,7 @@ from sprawl.contract.client_facts import HTTP_CLIENT_ID
 from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
+from sprawl.contract.secret_rotation import SecretRotation
 from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
@@ -324,6 +325,9 @@ class CallerQueries:
         names = {topic.id: name for name, topic in image.topics.items() if name in visible}
         trash = None if leaderless else trash_bytes(map(answers.by_node.get, nodes), names)
         return with_fields(backup_row(answers.by_node, nodes, leaderless, left_out), trash_bytes=trash)
+
+    async def secret_rotation(self) -> SecretRotation:
+        return await self._cluster.services.secret.rotation(self._caller)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         answers = await self._cluster.calls.ask(TRAFFIC_DROPS, NoQuery(), self._caller)

@@ -12,6 +12,7 @@ from sprawl.contract.brokers import (
     UnregisterOptions,
     WantedLevels,
 )
+from sprawl.contract.secret_rotation import SecretRotation
 from sprawl.metadata.machines import machine_of
 from sprawl.operations.brokers import unregister
 from sprawl.operations.features import list_features, set_levels
@@ -77,6 +78,11 @@ class ClusterRoutes(HttpRoutes):
         """Remove a broker that has stopped for good. Returns the partitions that need another replica for it."""
         partitions = await unregister(self._cluster.of(call.caller), [broker], execute=not body.plan)
         return [partition.id for partition in partitions]
+
+    @route("GET", "/v1/secret")
+    async def describe_secret(self, call: ApiCall) -> SecretRotation:
+        """Fingerprints of the cluster's secrets on each node. A node has several while the secret is changed."""
+        return await self._cluster.of(call.caller).secret_rotation()
 
     @route("GET", "/v1/features")
     async def list_features(self, call: ApiCall) -> list[FeatureLevel]:

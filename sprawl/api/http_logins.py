@@ -4,7 +4,7 @@ A caller shows a client certificate, a user name and a password (HTTP basic, RFC
 the cookie of a session, or a bearer token. The password is checked against the users of PLAIN and against SCRAM
 credentials, as far as a Kafka listener accepts these mechanisms. Callers without a login are `User:ANONYMOUS` where
 `required` is False, and refused otherwise. The cluster's secret signs cookies and tokens, so that each node accepts
-them, also after a restart.
+them, also after a restart. They are never signed again with a newer secret, because the older one may have leaked.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime import Runtime
 from sprawl.security.access import ANONYMOUS, Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays, LoginRefused, PlainExchange
 from sprawl.security.scram import ScramCredential, ScramMechanism, credential_of, salted_password, unknown_user
 
@@ -62,16 +63,16 @@ class HttpLogins:
         principal_of: PrincipalOf | None,
         *,
         required: bool,
-        secret: bytes,
+        secrets: ClusterSecrets,
         cookie: str = "sprawl",
         admission: ConsoleAdmission | None = None,
         insecure: bool = False,
     ) -> None:
         """`security` returns the present SCRAM credentials. `principal_of` is None if the server speaks plain text.
-        `secret` is the cluster's. `cookie` is the name of the session cookie. Clusters on one host need different
+        `cookie` is the name of the session cookie. Clusters on one host need different
         names. `admission` is None without an identity provider. `insecure` lets programs on other machines send
         passwords as clear text."""
-        self._sessions = HttpSessions(secret, self._credentials_of)
+        self._sessions = HttpSessions(secrets, self._credentials_of)
         self._cookie = cookie
         self._admission = admission
         self._insecure = insecure
@@ -117,7 +118,9 @@ class HttpLogins:
         """
         if not request.headers.get("authorization"):
             raise _refusal("a token needs the name and password of a Kafka user")
-        return self._sessions.token_of((await self.identify(request)).name)
+        user = await self.identify(request)
+        scheme, _, earlier = request.headers["authorization"].partition(" ")
+        return earlier if scheme.lower() == "bearer" else self._sessions.token_of(user.name)
 
     @property
     def has_users(self) -> bool:
@@ -186,6 +189,8 @@ class HttpLogins:
         session = self._session(headers)
         now_ms = self._runtime.clock.wall_ms()
         if session is None or now_ms - session.used_ms < _RENEWED_AFTER_MS:
+            return ""
+        if self._sessions.token(session) != _cookie_in(headers, self._cookie_name(headers)):
             return ""
         return self._set_cookie(replace(session, used_ms=now_ms), headers)
 
@@ -328,8 +333,8 @@ class HttpSession:
 
 
 class HttpSessions:
-    def __init__(self, secret: bytes, credentials_of: CredentialsOf) -> None:
-        self._key = hmac.digest(secret, b"http sessions", "sha256")
+    def __init__(self, secrets: ClusterSecrets, credentials_of: CredentialsOf) -> None:
+        self._secrets = secrets
         self._credentials_of = credentials_of
         self._closed: OrderedDict[str, None] = OrderedDict()
         """Sessions that were closed on this node. Browsers forget them; other nodes accept them until they are idle."""
@@ -338,7 +343,7 @@ class HttpSessions:
         """Leaves out an empty list of groups, so that nodes of version 0.1 accept the token."""
         fields = [session.id, session.user, session.began_ms, session.used_ms]
         content = json.dumps([*fields, session.groups] if session.groups else fields, ensure_ascii=False).encode()
-        return f"{url_text(content)}.{url_text(self._signature(session.user, content))}"
+        return f"{url_text(content)}.{url_text(self._signature(self._secrets.signing, session.user, content))}"
 
     def find(self, token: str, now_ms: int) -> HttpSession | None:
         """Returns None if the token is not valid, or not any more."""
@@ -350,7 +355,7 @@ class HttpSessions:
             return None
         if not isinstance(session.user, str):
             return None
-        if not hmac.compare_digest(signature_bytes, self._signature(session.user, content)):
+        if not self._is_signed(signature_bytes, session.user, content):
             return None
         ended = now_ms - session.began_ms > LIFETIME_MS or now_ms - session.used_ms > IDLE_MS
         return None if ended or session.id in self._closed else session
@@ -358,7 +363,7 @@ class HttpSessions:
     def token_of(self, user: str) -> str:
         """Returns a token without a time limit."""
         name = user.encode()
-        return f"{url_text(name)}.{url_text(self._signature(user, _BEARER + name))}"
+        return f"{url_text(name)}.{url_text(self._signature(self._secrets.signing, user, _BEARER + name))}"
 
     def user_of(self, token: str) -> str | None:
         """Returns None if the token is not valid, or not any more."""
@@ -368,15 +373,21 @@ class HttpSessions:
             user = name.decode()
         except ValueError:
             return None
-        return user if hmac.compare_digest(signature_bytes, self._signature(user, _BEARER + name)) else None
+        return user if self._is_signed(signature_bytes, user, _BEARER + name) else None
 
     def close(self, session: HttpSession) -> None:
         self._closed[session.id] = None
         if len(self._closed) > _MOST_CLOSED:
             self._closed.popitem(last=False)
 
-    def _signature(self, user: str, content: bytes) -> bytes:
-        return hmac.digest(self._key, self._credentials_of(user) + content, "sha256")
+    def _is_signed(self, signature: bytes, user: str, content: bytes) -> bool:
+        return any(
+            hmac.compare_digest(signature, self._signature(secret, user, content)) for secret in self._secrets.accepted
+        )
+
+    def _signature(self, secret: bytes, user: str, content: bytes) -> bytes:
+        key = hmac.digest(secret, b"http sessions", "sha256")
+        return hmac.digest(key, self._credentials_of(user) + content, "sha256")
 
 
 def url_text(data: bytes) -> str:

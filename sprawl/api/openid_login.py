@@ -17,6 +17,7 @@ from sprawl.api.http_logins import HttpLogins, NotAdmitted, url_text
 from sprawl.config.openid import CALLBACK
 from sprawl.contract.access import ProviderAnswer
 from sprawl.runtime import Runtime
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.openid import CodeRefused, OpenIdProvider, ProviderUnavailable
 
 log = logging.getLogger(__name__)
@@ -31,14 +32,14 @@ _PRIVATE: Final = (("Cache-Control", "no-store"), ("Referrer-Policy", "no-referr
 
 class OpenIdLogin:
     def __init__(
-        self, provider: OpenIdProvider, logins: HttpLogins, runtime: Runtime, secret: bytes, prefix: str = ""
+        self, provider: OpenIdProvider, logins: HttpLogins, runtime: Runtime, secrets: ClusterSecrets, prefix: str = ""
     ) -> None:
-        """`secret` is the cluster's. `prefix` is the path under which browsers see this node."""
+        """`prefix` is the path under which browsers see this node."""
         self._prefix = prefix
         self._provider = provider
         self._logins = logins
         self._runtime = runtime
-        self._key = hmac.digest(secret, b"openid logins", "sha256")
+        self._secrets = secrets
 
     @property
     def provider(self) -> str:
@@ -106,4 +107,5 @@ class OpenIdLogin:
         return self._provider.rules.redirect_url or f"{scheme}://{headers.get('host', '')}{self._prefix}{CALLBACK}"
 
     def _derived(self, what: str, state: str) -> str:
-        return url_text(hmac.digest(self._key, f"{what} {state}".encode(), "sha256"))
+        key = hmac.digest(self._secrets.signing, b"openid logins", "sha256")
+        return url_text(hmac.digest(key, f"{what} {state}".encode(), "sha256"))

@@ -10,7 +10,7 @@ import asyncio
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Mapping, Sequence
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import partial
 from itertools import groupby
 from typing import Final, TypeVar
 
@@ -23,7 +23,6 @@ from sprawl.api.problems import Problem, problem_of
 from sprawl.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
 from sprawl.api.queue_members import QueueMember, QueueMembers
 from sprawl.api.records import PAGE_BYTES
-from sprawl.config.identity import secret_in
 from sprawl.contract.fields import Omittable
 from sprawl.contract.problems import RefusedReceipt
 from sprawl.contract.queues import (
@@ -158,7 +157,7 @@ class QueueRoutes(HttpRoutes):
     async def _answer(
         self, caller: Caller, quota: ReadQuota, group_id: str, locked: LockedRecords
     ) -> EncodedAnswer[QueueRecords]:
-        signer = ReceiptSigner(self._secret, group_id)
+        signer = ReceiptSigner(self._cluster.services.secrets, group_id)
         texts = DecodedTexts()
         budget = ReadBudget(_MASKED_BYTES)
         shown: list[tuple[LockedRecord, Record | LeftOut, Omittable[DecodedParts]]] = []
@@ -188,7 +187,7 @@ class QueueRoutes(HttpRoutes):
     async def _acknowledge(self, call: ApiCall, group_id: str, lists: ReceiptLists) -> AcknowledgedCount:
         check_access(self._cluster.authorizer, call.caller, Operation.READ, group(group_id))
         types = _types_of(lists)
-        signer = ReceiptSigner(self._secret, group_id)
+        signer = ReceiptSigner(self._cluster.services.secrets, group_id)
         receipts = {signed: signer.read(signed) async for signed in in_turns(types)}
         valid = {receipt: types[signed] for signed, receipt in receipts.items() if receipt is not None}
         refusals = await self._leaders.acknowledge(call.caller, group_id, valid)
@@ -200,11 +199,6 @@ class QueueRoutes(HttpRoutes):
         if problems:
             raise _refusal(problems, len(types))
         return AcknowledgedCount(len(types))
-
-    @cached_property
-    def _secret(self) -> bytes:
-        path = self._cluster.services.config.secret_file
-        return secret_in(self._cluster.runtime.files.read_bytes(path), path)
 
 
 def _encoded(

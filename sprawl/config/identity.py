@@ -35,6 +35,7 @@ CACHE_FILE: Final = "cache-of-object-store"
 """File that marks a data directory which a start may replace, because everything is in the object store."""
 _SECRET_BYTES: Final = 32
 _LEAST_SECRET_BYTES: Final = 16
+_NEXT: Final = "next:"
 _KEY: Final = "identity"
 _ID: Final = re.compile(r"[A-Za-z0-9_-]{22}", re.ASCII)
 
@@ -52,19 +53,23 @@ def new_secret(runtime: Runtime) -> bytes:
     return base64.b64encode(runtime.token_bytes(_SECRET_BYTES)) + b"\n"
 
 
-def secret_in(text: bytes, path: str) -> bytes:
-    """The secret of a file with `text` at `path`. Raises `ConfigError`, which does not show it."""
+def secrets_in(text: bytes, path: str) -> tuple[bytes, ...]:
+    """Returns the secrets of a file, the newest last. Raises `ConfigError`, which does not show them.
+
+    `next:` begins a further secret. A line break does not, because tools wrap long base64."""
     try:
-        secret = base64.b64decode("".join(decode_text(text).split()), validate=True)
+        parts = "".join(decode_text(text).split()).removeprefix(_NEXT).split(_NEXT)
+        secrets = [base64.b64decode(part, validate=True) for part in parts]
     except ValueError:  # of the encoding, of what is no ASCII, or of base64
-        secret = b""
-    if len(secret) < _LEAST_SECRET_BYTES:
+        secrets = [b""]
+    if min(map(len, secrets)) < _LEAST_SECRET_BYTES:
         raise ConfigError(
             "cluster secret",
             path,
-            f"must be base64 of at least {_LEAST_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has.",
+            f"must be base64 of at least {_LEAST_SECRET_BYTES} bytes, such as the {SECRET_FILE} that another node has. "
+            f"A further secret follows after `{_NEXT}`.",
         )
-    return secret
+    return tuple(dict.fromkeys(secrets))
 
 
 def check_cluster_id(text: str) -> str:

@@ -23,8 +23,10 @@ from __future__ import annotations
 import hashlib
 import hmac
 import struct
+from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum
+from functools import lru_cache
 from typing import Final
 
 from cryptography.exceptions import InvalidTag
@@ -33,6 +35,7 @@ from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 from cryptography.hazmat.primitives.kdf.hkdf import HKDFExpand
 
 from sprawl.gossip.members import Peer
+from sprawl.security.cluster_secrets import ClusterSecrets
 
 FORMAT: Final = 0x53
 HEADER: Final = struct.Struct(">B4siqiqHI")
@@ -106,26 +109,24 @@ class Window:
 @dataclass(slots=True)
 class _Sender:
     life: int
-    cipher: ChaCha20Poly1305
     window: Window
 
 
 class Envelope:
-    def __init__(self, secret: bytes, cluster_id: str, node_id: int, life: int) -> None:
+    def __init__(self, secrets: ClusterSecrets, cluster_id: str, node_id: int, life: int) -> None:
         self._tag = hashlib.sha256(b"sprawl cluster\0" + cluster_id.encode()).digest()[:4]
-        self._root = extract(secret, cluster_id)
+        self._secrets = secrets
+        self._cluster_id = cluster_id
         self._node_id = node_id
         self._senders: dict[int, _Sender] = {}
         self.life = life
         self._sequence = 0
-        self._cipher = self._cipher_of(node_id, life)
 
     def begin_life(self, life: int) -> None:
         """Starts a new life with its own key, after this node's clock was set back."""
         if life != self.life:
             self.life = life
             self._sequence = 0
-            self._cipher = self._cipher_of(self._node_id, life)
 
     def seal(self, message: bytes, to: Peer) -> bytes:
         assert len(message) + OVERHEAD <= MAX_BYTES, f"a message of {len(message)} bytes"
@@ -141,7 +142,8 @@ class Envelope:
             self._sequence >> 32,
             self._sequence & 0xFFFFFFFF,
         )
-        return header + self._cipher.encrypt(_nonce(self._sequence), message, header)
+        cipher = _cipher_of(self._secrets.signing, self._cluster_id, self._node_id, self.life)
+        return header + cipher.encrypt(_nonce(self._sequence), message, header)
 
     def open(self, packet: bytes) -> OpenedPacket:
         """Decrypts a packet. Raises `PacketRefused`. Cheap checks come first, and only genuine packets change any
@@ -162,22 +164,28 @@ class Envelope:
         if sender is not None and life < sender.life:
             raise PacketRefused(Reason.EARLIER_LIFE, sender_id)
         if sender is None or life > sender.life:
-            sender = _Sender(life, self._cipher_of(sender_id, life), Window())
+            sender = _Sender(life, Window())
         reason = sender.window.check(sequence)
         if reason is not None:
             raise PacketRefused(reason, sender_id)
-        try:
-            message = sender.cipher.decrypt(_nonce(sequence), packet[HEADER.size :], packet[: HEADER.size])
-        except InvalidTag:
-            raise PacketRefused(Reason.WRONG_SECRET, sender_id) from None
+        message = self._decrypted(packet, sender_id, life, sequence)
         if sender_id not in self._senders and len(self._senders) >= _MOST_SENDERS:
             raise PacketRefused(Reason.TOO_MANY_SENDERS, sender_id)
         sender.window.mark(sequence)
         self._senders[sender_id] = sender
         return OpenedPacket(sender_id, life, message)
 
-    def _cipher_of(self, node_id: int, life: int) -> ChaCha20Poly1305:
-        return ChaCha20Poly1305(expand(self._root, _LABEL + struct.pack(">qq", node_id, life)))
+    def _decrypted(self, packet: bytes, sender: int, life: int, sequence: int) -> bytes:
+        for secret in self._secrets.accepted:
+            cipher = _cipher_of(secret, self._cluster_id, sender, life)
+            with suppress(InvalidTag):
+                return cipher.decrypt(_nonce(sequence), packet[HEADER.size :], packet[: HEADER.size])
+        raise PacketRefused(Reason.WRONG_SECRET, sender)
+
+
+@lru_cache(maxsize=1024)
+def _cipher_of(secret: bytes, cluster_id: str, node_id: int, life: int) -> ChaCha20Poly1305:
+    return ChaCha20Poly1305(expand(extract(secret, cluster_id), _LABEL + struct.pack(">qq", node_id, life)))
 
 
 def _nonce(sequence: int) -> bytes:

@@ -4,7 +4,7 @@ Gives the members, their load and membership events. These are hints; nothing ma
 use the UDP port with the number of the node's TCP port. Push-pulls of other nodes arrive through `accept`, called by
 the Kafka listener. Every task belongs to the task group in `_run` and ends with `stop`.
 
-    gossip = Gossip(runtime, me, cluster_id, secret, host, port)
+    gossip = Gossip(runtime, me, cluster_id, secrets, host, port)
     gossip.set_seeds([("10.0.0.1", 9092)])
     await gossip.start()
     ...
@@ -35,6 +35,7 @@ from sprawl.gossip.swim import Swim
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Datagram, Runtime
 from sprawl.runtime.pauses import set_within
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl_protocol.errors import ProtocolError
 
 log = logging.getLogger(__name__)
@@ -58,7 +59,7 @@ class Gossip:
         runtime: Runtime,
         me: GossipMember,
         cluster_id: str,
-        secret: bytes,
+        secrets: ClusterSecrets,
         host: str,
         port: int,
         settings: SwimSettings | None = None,
@@ -73,7 +74,7 @@ class Gossip:
         check(me)
         self._runtime = runtime
         self._cluster_id = cluster_id
-        self._secret = secret
+        self._secrets = secrets
         self._host = host
         self._port = port
         self._me = me
@@ -106,7 +107,7 @@ class Gossip:
         life = life_at(clock.wall_ms(), int.from_bytes(self._runtime.token_bytes(8), "big"))
         me = replace(self._me, life=life, incarnation=0)
         self._swim = Swim(me, self._settings, self._rng, clock.monotonic())
-        self._envelope = Envelope(self._secret, self._cluster_id, me.node_id, life)
+        self._envelope = Envelope(self._secrets, self._cluster_id, me.node_id, life)
         self._goodbye_sent.clear()
         self._running = asyncio.create_task(self._run(), name="gossip")
 
@@ -148,7 +149,7 @@ class Gossip:
                     group,
                     self._swim,
                     self._cluster_id,
-                    self._secret,
+                    self._secrets,
                     self._log_limiter,
                     self._wake.set,
                     self._tls_to,

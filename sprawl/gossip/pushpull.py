@@ -37,6 +37,7 @@ from sprawl.gossip.packets import MAX_SNAPSHOT_BYTES, GossipSnapshot, decode_sna
 from sprawl.gossip.swim import Swim
 from sprawl.reporting.logs import LogLimiter
 from sprawl.runtime import Runtime
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.peers import (
     GOSSIP_MECHANISM,
     MAX_MESSAGE_BYTES,
@@ -88,14 +89,14 @@ class Exchanges:
         group: asyncio.TaskGroup,
         swim: Swim,
         cluster_id: str,
-        secret: bytes,
+        secrets: ClusterSecrets,
         log_limiter: LogLimiter,
         touched: Callable[[], None],
         tls_to: TlsTo,
     ) -> None:
         me = swim.me
         identity = PeerIdentity(me.node_id, me.directory_id, cluster_id)
-        self._mine = GossipCredentials(identity, secret, runtime.token_bytes)
+        self._mine = GossipCredentials(identity, secrets, runtime.token_bytes)
         self._runtime = runtime
         self._group = group
         self._swim = swim
@@ -263,7 +264,7 @@ def is_literal(host: str) -> bool:
 @dataclass(frozen=True, slots=True)
 class GossipCredentials:
     identity: PeerIdentity
-    secret: bytes
+    secrets: ClusterSecrets
     token_bytes: Callable[[int], bytes]
 
 
@@ -277,14 +278,14 @@ async def exchange_snapshots(
 
 
 async def _proved(send: SendFrame, mine: GossipCredentials) -> tuple[PeerIdentity, ChaCha20Poly1305]:
-    handshake = PeerClientHandshake(mine.identity, mine.secret, mine.token_bytes(NONCE_BYTES))
+    handshake = PeerClientHandshake(mine.identity, mine.secrets, mine.token_bytes(NONCE_BYTES))
     hello = handshake.hello()
     challenge = _accepted(await send(hello))
     proof = handshake.answer(challenge)
     verdict = await send(proof)  # also sent to an untrusted server, so that it learns the reason
     server = handshake.server()
     _accepted(verdict)
-    return server, _cipher(mine, hello, challenge, proof)
+    return server, _cipher(mine, handshake.secret, hello, challenge, proof)
 
 
 class IncomingPushPull:
@@ -304,7 +305,8 @@ class IncomingPushPull:
         self._refused = refused
         self._welcome = welcome
         self._merged = merged
-        self._handshake = PeerServerHandshake(mine.identity, mine.secret, mine.token_bytes(NONCE_BYTES))
+        self._handshake = PeerServerHandshake(mine.identity, mine.secrets, mine.token_bytes(NONCE_BYTES))
+        self.secret = self._handshake.secret
         self._frames: tuple[bytes, bytes] = b"", b""
         self._cipher: ChaCha20Poly1305 | None = None
         self.client: PeerIdentity | None = None
@@ -338,7 +340,7 @@ class IncomingPushPull:
         client = self._handshake.accept(proof)
         self._welcome(client)
         self.client = client
-        self._cipher = _cipher(self._mine, *self._frames, proof)
+        self._cipher = _cipher(self._mine, self.secret, *self._frames, proof)
         return b""
 
     def _exchanged(self, sealed: bytes, cipher: ChaCha20Poly1305) -> bytes:
@@ -369,12 +371,12 @@ def _accepted(frame: bytes) -> bytes:
     return frame[1:]
 
 
-def _cipher(mine: GossipCredentials, hello: bytes, challenge: bytes, proof: bytes) -> ChaCha20Poly1305:
+def _cipher(mine: GossipCredentials, secret: bytes, hello: bytes, challenge: bytes, proof: bytes) -> ChaCha20Poly1305:
     """Derives the key of this exchange. The frames contain both nonces, so no two exchanges have the same key."""
     transcript = hashlib.sha256()
     for part in (hello, challenge, proof):
         transcript.update(len(part).to_bytes(4, "big") + part)
-    return ChaCha20Poly1305(expand(extract(mine.secret, mine.identity.cluster_id), _LABEL + transcript.digest()))
+    return ChaCha20Poly1305(expand(extract(secret, mine.identity.cluster_id), _LABEL + transcript.digest()))
 
 
 class NoGossipPeer(Exception):

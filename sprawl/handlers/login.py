@@ -25,6 +25,7 @@ from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.security.access import Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import (
     WRONG_CREDENTIALS,
     AuthenticatedClient,
@@ -188,12 +189,12 @@ class ScramCredentials:
     """Finds the credential that a client has to prove by SCRAM: a user's, or that of a delegation token."""
 
     def __init__(
-        self, image: Callable[[], MetadataImage], tokens: TokenPasswords, secret: bytes, runtime: Runtime
+        self, image: Callable[[], MetadataImage], tokens: TokenPasswords, secrets: ClusterSecrets, runtime: Runtime
     ) -> None:
-        """`secret` is the cluster's, so that unknown users look the same on all nodes."""
+        """The cluster's secret lets unknown users look the same on all nodes."""
         self._image = image
         self._tokens = tokens
-        self._secret = secret
+        self._secrets = secrets
         self._runtime = runtime
         self._of_tokens: OrderedDict[tuple[str, ScramMechanism], ScramCredential] = OrderedDict()
         """Credentials of tokens used lately, because it takes milliseconds to derive one."""
@@ -215,7 +216,9 @@ class ScramCredentials:
             if known is not None:
                 is_revoked = partial(self._has_ended, user.name, SESSION_ENDS.get(self._image(), user.name))
                 return AuthenticatedClient(Principal("User", user.name), is_revoked=is_revoked), known
-        return AuthenticatedClient(Principal("User", user.name)), unknown_user(mechanism, user.name, self._secret)
+        return AuthenticatedClient(Principal("User", user.name)), unknown_user(
+            mechanism, user.name, self._secrets.signing
+        )
 
     def _has_ended(self, user: str, end_at_login: str | None) -> bool:
         image = self._image()

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from sprawl.runtime import Runtime
 from sprawl.security.access import Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, MechanismNotReady, SaslExchange, SaslReply
 from sprawl.security.peers import (
     GOSSIP_MECHANISM,
@@ -28,14 +29,14 @@ from sprawl.wire.node_encryption import NodeEncryption
 if TYPE_CHECKING:
     from sprawl.gossip.pushpull import IncomingPushPull
 
-Admit = Callable[[PeerIdentity], Awaitable[AuthenticatedClient]]
+Admit = Callable[[PeerIdentity, bytes], Awaitable[AuthenticatedClient]]
 
 
 class NodeLogins:
     def __init__(
         self,
         me: PeerIdentity,
-        secret: bytes,
+        secrets: ClusterSecrets,
         runtime: Runtime,
         listener: str,
         encryption: NodeEncryption | None = None,
@@ -47,7 +48,7 @@ class NodeLogins:
         gossip."""
         self._encryption = encryption
         self._me = me
-        self._secret = secret
+        self._secrets = secrets
         self._runtime = runtime
         self._listener = listener
         self._push_pull = push_pull
@@ -65,7 +66,7 @@ class NodeLogins:
             certificate_hash = await self._encrypted(connection) if mechanism == TLS_MECHANISM else b""
             nonce, can_encrypt = self._runtime.token_bytes(NONCE_BYTES), self._encryption is not None
             return PeerExchange(
-                PeerServerHandshake(self._me, self._secret, nonce, certificate_hash, can_encrypt=can_encrypt),
+                PeerServerHandshake(self._me, self._secrets, nonce, certificate_hash, can_encrypt=can_encrypt),
                 self._admit,
                 bytes if self._given_up is None else self._given_up.history,
             )
@@ -76,7 +77,7 @@ class NodeLogins:
             return GossipExchange(push_pull, self._admit)
         return None
 
-    async def _admit(self, peer: PeerIdentity) -> AuthenticatedClient:
+    async def _admit(self, peer: PeerIdentity, secret: bytes) -> AuthenticatedClient:
         """Raises `LoginRefused` for a node that the cluster has given up."""
         if self._given_up is not None:
             await self._given_up.known.wait()
@@ -84,7 +85,9 @@ class NodeLogins:
                 self._given_up.check_client(peer)
             except PeerGivenUp as refused:
                 raise LoginRefused(str(refused), GIVEN_UP, self._given_up.history()) from refused
-        return AuthenticatedClient(Principal("Node", str(peer.node_id)), peer)
+        return AuthenticatedClient(
+            Principal("Node", str(peer.node_id)), peer, is_revoked=lambda: secret not in self._secrets.accepted
+        )
 
     async def _encrypted(self, connection: RequestContext) -> bytes:
         """Lets TLS begin behind the answer if it has not yet. Returns the hash of this node's certificate."""
@@ -112,7 +115,7 @@ class PeerExchange:
         try:
             if not self._handshake.begun:
                 return SaslReply(self._handshake.challenge(message))
-            client = await self._admit(self._handshake.accept(message))
+            client = await self._admit(self._handshake.accept(message), self._handshake.secret)
             return SaslReply(self._history(), client)
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
@@ -130,4 +133,6 @@ class GossipExchange:
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
         client = self._push_pull.client
-        return SaslReply(answer, None if client is None else await self._admit(client), over=False)
+        return SaslReply(
+            answer, None if client is None else await self._admit(client, self._push_pull.secret), over=False
+        )

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from sprawl.raft.quorum import MetadataQuorum
     from sprawl.reporting.fullness import UsedCapacity
     from sprawl.runtime import Runtime
+    from sprawl.security.cluster_secrets import ClusterSecrets
     from sprawl.storage.directory_stamps import DirectoryStamps
     from sprawl.storage.manager import LogManager
     from sprawl.wire.dispatch import Handler
@@ -50,6 +51,7 @@ class NodeParts:
     logs: LogManager
     quorum: MetadataQuorum
     peers: PeerConnections
+    secrets: ClusterSecrets
     listeners: Listeners
     serve_here: ServeHere
     """Answers this node's requests to itself."""

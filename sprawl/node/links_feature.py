@@ -10,7 +10,6 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
-from sprawl.config.identity import secret_in
 from sprawl.contract import link_calls
 from sprawl.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.contract.link_calls import (
@@ -37,6 +36,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.node.secret_feature import SecretFeature
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
@@ -44,7 +44,6 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 
 if TYPE_CHECKING:
     from sprawl.links.orders import LinkOrders
-    from sprawl.links.secrets import LinkSecrets
     from sprawl.links.service import LinkService
     from sprawl.links.verify.orders import VerifyOrders
     from sprawl.links.verify.verifier import LinkVerifier
@@ -64,8 +63,14 @@ _ORDER_SECONDS: Final = 10.0
 
 class LinksFeature(NodeFeature):
     def __init__(
-        self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature, groups: GroupsFeature
+        self,
+        node: NodeParts,
+        metadata: MetadataFeature,
+        records: RecordsFeature,
+        groups: GroupsFeature,
+        secret: SecretFeature,
     ) -> None:
+        self._secrets = secret.link_secrets
         self._node, self._metadata, self._records, self._groups = node, metadata, records, groups
         self.service: LinkService | None = None
         """Follows other clusters; None if this cluster has no links."""
@@ -163,13 +168,6 @@ class LinksFeature(NodeFeature):
     def lasting_findings(self) -> Mapping[str, Sequence[LinkFinding]]:
         """Returns the findings of each link for which an operator must act. Only the controller has some."""
         return {} if self.verifier is None else self.verifier.alerts()
-
-    def _secrets(self) -> LinkSecrets:
-        from sprawl.links.secrets import LinkSecrets
-
-        runtime, path = self._node.runtime, self._node.config.secret_file
-        secret = secret_in(runtime.files.read_bytes(path), path)
-        return LinkSecrets(secret, self._node.identity.cluster_id, runtime.token_bytes)
 
     async def _create_first(self) -> None:
         """Creates the link that the settings ask for, unless the cluster has had a link before."""

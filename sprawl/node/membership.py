@@ -37,6 +37,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.pauses import set_within
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.wire.client import ClientError, NotListeningError
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.messages import ApiVersionsRequest, ApiVersionsResponse
@@ -79,7 +80,7 @@ class Membership:
         runtime: Runtime,
         me: GossipMember,
         cluster_id: str,
-        secret: bytes,
+        secrets: ClusterSecrets,
         bind: Address,
         seeds: Sequence[Address],
         quorum: MetadataQuorum,
@@ -96,7 +97,7 @@ class Membership:
         self._runtime = runtime
         self._me = me
         self._cluster_id = cluster_id
-        self._secret = secret
+        self._secrets = secrets
         self._bind = bind
         self._seeds = list(seeds)
         self._quorum = quorum
@@ -208,7 +209,7 @@ class Membership:
             self._runtime,
             self._me,
             self._cluster_id,
-            self._secret,
+            self._secrets,
             *self._bind,
             SETTINGS,
             self._peers.tls_to,

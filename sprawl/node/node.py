@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 from sprawl import __version__
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secret_in
+from sprawl.config.identity import CACHE_FILE, LOCK_FILE, Identity, establish, new_secret, open_kept_twice, secrets_in
 from sprawl.config.topics import Durability
 from sprawl.contract.nodes import HANDOVER_SECONDS
 from sprawl.controller.controller_client import ServeHere
@@ -56,6 +56,7 @@ from sprawl.runtime.deferred_state import DeferredState
 from sprawl.runtime.tasks import cancel_all
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import STRANGER, PeerIdentity
 from sprawl.security.scram import TokenPasswords
@@ -211,7 +212,7 @@ class BrokerNode:
         if stored is not None:
             self._run(self._until_taken_over(stored, state), "the watch for a successor")
         me = PeerIdentity(identity.node_id, identity.directory_id, identity.cluster_id)
-        secret = self._secret()
+        secrets = self._read_secrets()
         early = ApiVersionsHandlers(
             lambda _: self._routes, lambda: MetadataImage(identity.cluster_id), identity.node_id
         )
@@ -226,7 +227,7 @@ class BrokerNode:
         )
         self._undo.push_async_callback(stamps.close)
         if stamps.witnessed or _has_same_bucket(state, config):  # or else a clone shares nothing with its original
-            stranger = PeerConnections(runtime, STRANGER, secret, lambda _: None, encryption)
+            stranger = PeerConnections(runtime, STRANGER, secrets, lambda _: None, encryption)
             try:
                 await refuse_running_original(stamps, stranger)
             finally:
@@ -235,7 +236,7 @@ class BrokerNode:
         given_up = RecoveryGuard(me, runtime.clock, lambda: self._quorum, partial(self._stop_for_good, state), stamps)
         node_logins = NodeLogins(
             me,
-            secret,
+            secrets,
             runtime,
             config.endpoints[0].name,
             encryption,
@@ -257,7 +258,7 @@ class BrokerNode:
         stamps.running_at = self._listeners.address.host, self._listeners.address.port
         seeds = [Address(seed.host, seed.port) for seed in config.seeds]
         addresses = AddressBook(identity.node_id, [seed for seed in seeds if seed != self._listeners.address])
-        peers = PeerConnections(runtime, me, secret, addresses.of, encryption, given_up)
+        peers = PeerConnections(runtime, me, secrets, addresses.of, encryption, given_up)
         self._undo.push_async_callback(peers.close)
 
         runtime.clock.await_comparison(state.get(_CLOCK))
@@ -300,6 +301,7 @@ class BrokerNode:
             logs,
             quorum,
             peers,
+            secrets,
             self._listeners,
             self._serve_here(me),
             lambda: {identity.node_id: __version__} if self.membership is None else self.membership.versions(),
@@ -318,13 +320,14 @@ class BrokerNode:
             callback(services, self._routes, self._listeners)
         # Other nodes need the controller while this one opens its logs.
         self._run(services.metadata.controller.periodic_tasks.run(), "controller")
+        self._run(services.secret.follow_file(), "the watch of the cluster's secret")
         search = PeerSearch(services, services.metadata, addresses)
         self._run(search.run(), "the search for other nodes")
         waiting = _NO_CONTROLLER if stored is None else _NO_STORE
         self.start_step = waiting
         await quorum.caught_up()
         tokens = TokenPasswords(config.delegation_token_secret_key)
-        client_logins.open(ScramCredentials(services.image, tokens, secret, runtime))
+        client_logins.open(ScramCredentials(services.image, tokens, secrets, runtime))
         self.start_step = "registering with the controller; the log has the reason if it refuses"
         await services.tiers.check_may_join()
         await services.records.lifecycle.register()
@@ -344,7 +347,7 @@ class BrokerNode:
         for feature in services.features:
             for name, work in feature.tasks().items():
                 self._run(work, name)
-        membership = self.membership = self._membership(services, secret, state)
+        membership = self.membership = self._membership(services, secrets, state)
         self._undo.push_async_callback(membership.stop)
         self._run(membership.run(), "membership")
         self._run(membership.compare_clocks(), "clocks")
@@ -462,12 +465,12 @@ class BrokerNode:
         known = speaks_tls(brokers, Address(host, port))
         return self._config.endpoints[0].encrypted if known is None else known
 
-    def _secret(self) -> bytes:
+    def _read_secrets(self) -> ClusterSecrets:
         """Reads the cluster's secret. A node that founds a cluster creates it. Raises `ConfigError`, `OSError`."""
         files, path = self._runtime.files, self._config.secret_file
         if not files.exists(path) and not self._config.seeds:
             files.write_atomic(path, new_secret(self._runtime))
-        return secret_in(files.read_bytes(path), path)
+        return ClusterSecrets(*secrets_in(files.read_bytes(path), path))
 
     async def _start_quorum(
         self,
@@ -535,7 +538,7 @@ class BrokerNode:
 
         return serve
 
-    def _membership(self, services: Services, secret: bytes, state: SmallState) -> Membership:
+    def _membership(self, services: Services, secrets: ClusterSecrets, state: SmallState) -> Membership:
         config, runtime, identity = self._config, self._runtime, services.identity
         meter, here = LoadMeter(), self._listeners.address
         me = GossipMember(
@@ -563,7 +566,7 @@ class BrokerNode:
             runtime,
             me,
             identity.cluster_id,
-            secret,
+            secrets,
             (config.endpoints[0].host, self._listeners.port),
             [(seed.host, seed.port) for seed in config.seeds],
             services.quorum,

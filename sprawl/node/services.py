@@ -31,6 +31,7 @@ from sprawl.node.quotas_feature import QuotasFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.rights_feature import RightsFeature
+from sprawl.node.secret_feature import SecretFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.sql_feature import SqlFeature
 from sprawl.node.stamps_feature import StampsFeature
@@ -78,6 +79,7 @@ class Services(NodeParts):
         network = self.network = NetworkFeature(self, metadata, records)
         stops = self.stops = StopsFeature(self, metadata, records)
         logins = self.logins = LoginsFeature(self, metadata)
+        secret = self.secret = SecretFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)
         transactions = self.transactions = TransactionsFeature(self, metadata, records)
         shares = self.shares = SharesFeature(self, metadata, records)
@@ -88,10 +90,10 @@ class Services(NodeParts):
         tables = self.tables = TablesFeature(self, metadata, tiers, records, groups, registry, unwritten)
         sql = self.sql = SqlFeature(self, registry, tables)
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
-        mirrors = self.mirrors = LinksFeature(self, metadata, records, groups)
+        mirrors = self.mirrors = LinksFeature(self, metadata, records, groups, secret)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, transactions)
         self.diagnosis = DiagnosisFeature(self, metadata)
-        serving = metadata, logins, quotas, tiers, records, transactions, shares, groups
+        serving = metadata, secret, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (
             *serving,
             witnesses,

@@ -11,6 +11,7 @@ from typing import Protocol, TypeVar
 
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.secret_rotation import SecretRotation
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
@@ -89,6 +90,13 @@ class ClusterQueries(Protocol):
 
     async def backup(self) -> ClusterBackup | None:
         """Returns the backup's age, as `GET /v1/backup` does; None if the cluster has none to tell.
+
+        Raises `ClusterRefusedError`.
+        """
+        ...
+
+    async def secret_rotation(self) -> SecretRotation | None:
+        """Returns the nodes' secrets, as `GET /v1/secret` does; None if the cluster has none to tell.
 
         Raises `ClusterRefusedError`.
         """

@@ -14,6 +14,7 @@ told that the server cannot, marks its nonce. A server that can encrypt refuses 
     Proof                           ------>
                                     <------      accepted, or the reason for the refusal
 
+While the secret is changed, the server proves the one that it signs with, and the client answers with the same.
 A joining node may not know its cluster's id. It then sends an empty one and learns it from the Challenge.
 
 Pure: bytes in, and bytes or `PeerRefused` with the reason out. Callers pass the nonces.
@@ -26,6 +27,7 @@ import hmac
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Struct, binary, field, int32, string
 from sprawl_protocol.primitives import Buffer
@@ -87,10 +89,12 @@ S = TypeVar("S", _Hello, _Challenge)
 class PeerClientHandshake:
     """The side that connects."""
 
-    def __init__(self, me: PeerIdentity, secret: bytes, nonce: bytes, certificate_hash: bytes = b"") -> None:
+    def __init__(self, me: PeerIdentity, secrets: ClusterSecrets, nonce: bytes, certificate_hash: bytes = b"") -> None:
         """`certificate_hash` is that of the certificate which the server has shown; empty without TLS."""
         self._me = me
-        self._key = _key(secret)
+        self._secrets = secrets
+        self.secret = secrets.signing
+        """After `answer`, the secret that the server has chosen."""
         self._nonce = _checked(nonce)
         self._certificate_hash = certificate_hash
         self._server: PeerIdentity | None = None
@@ -112,8 +116,11 @@ class PeerClientHandshake:
         server = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
         transcript = _transcript(self._me, self._nonce, server, bytes(parsed.nonce), self._certificate_hash)
         self._server = server
-        self._server_proved = _proved(self._key, _SERVER, transcript, parsed.proof)
-        return _proof(self._key, _CLIENT, transcript)
+        for secret in self._secrets.accepted:
+            if _proved(_key(secret), _SERVER, transcript, parsed.proof):
+                self.secret = secret
+                self._server_proved = True
+        return _proof(_key(self.secret), _CLIENT, transcript)
 
     def server(self) -> PeerIdentity:
         """Returns the identity that the server has proved. Raises `PeerRefused`."""
@@ -133,7 +140,7 @@ class PeerServerHandshake:
     def __init__(
         self,
         me: PeerIdentity,
-        secret: bytes,
+        secrets: ClusterSecrets,
         nonce: bytes,
         certificate_hash: bytes = b"",
         *,
@@ -141,7 +148,8 @@ class PeerServerHandshake:
     ) -> None:
         """`certificate_hash` is that of the certificate which this side shows; empty without TLS."""
         self._me = me
-        self._key = _key(secret)
+        self.secret = secrets.signing
+        self._key = _key(self.secret)
         self._nonce = _checked(nonce)
         self._certificate_hash = certificate_hash
         self._can_encrypt = can_encrypt

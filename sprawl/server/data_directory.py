@@ -26,7 +26,7 @@ from sprawl.config.identity import (
     identity_in,
     new_secret,
     open_kept_twice,
-    secret_in,
+    secrets_in,
 )
 from sprawl.config.members import directory_of, with_first_id
 from sprawl.controller.node_ids import first_of_block
@@ -166,7 +166,7 @@ def check_startable(config: BrokerConfig) -> None:
     if config.seeds and _identity_at(config, runtime) is None:
         raise _not_in_cluster(config)
     if runtime.files.exists(config.secret_file):
-        secret_in(_read(runtime, config.secret_file), config.secret_file)
+        secrets_in(_read(runtime, config.secret_file), config.secret_file)
         return
     with locked(config, runtime):
         if missing := _missing_secret(config, runtime, None):
@@ -227,7 +227,7 @@ def _check_owner(directory: str) -> None:
 def read_secret(path: str) -> bytes:
     """Returns the text of a secret file. Raises `ConfigError`."""
     text = _read(RealRuntime(), path)
-    secret_in(text, path)
+    secrets_in(text, path)
     return text
 
 
@@ -260,10 +260,18 @@ def _missing_secret(config: BrokerConfig, runtime: Runtime, secret: bytes | None
     """Returns the secret to write; None if the file exists and matches. Raises `ConfigError`."""
     path = config.secret_file
     if runtime.files.exists(path):
-        present = secret_in(_read(runtime, path), path)
-        if secret is not None and secret_in(secret, path) != present:
-            raise ConfigError("cluster secret", path, "differs from the given secret; the file is not changed.")
-        return None
+        present = secrets_in(_read(runtime, path), path)
+        given = present if secret is None else secrets_in(secret, path)
+        if given == present:
+            return None
+        if config.sprawl_cluster_secret_file or not set(given) & set(present):
+            raise ConfigError(
+                "cluster secret",
+                path,
+                "differs from the given secret; the file is not changed. To change the secret, first give both, as "
+                "`OLD next: NEW`. If the other nodes have the given secret already, delete this file.",
+            )
+        return secret  # a step of a rotation, in a container that is formatted at each start
     if config.sprawl_cluster_secret_file:
         raise _no_secret(config)
     if secret is None and config.seeds:

@@ -32,8 +32,6 @@ from sprawl.api.schema_refusals import SchemaRefusalRoutes
 from sprawl.api.sql import SqlRoutes
 from sprawl.api.topic_activity import TopicActivityRoutes
 from sprawl.api.topics import TopicContentRoutes, TopicRoutes
-from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import secret_in
 from sprawl.node.listeners import Listeners
 from sprawl.node.services import Services
 from sprawl.runtime import Runtime
@@ -80,19 +78,19 @@ def all_operations(
     logins: HttpLogins, services: Services, routes: dict[ApiKey, Handler], listeners: Listeners, runtime: Runtime
 ) -> Iterator[HttpOperation]:
     """Raises `ConfigError`."""
-    yield from LoginRoutes(logins, services.identity, _openid_login(logins, services.config, runtime)).operations()
+    yield from LoginRoutes(logins, services.identity, _openid_login(logins, services)).operations()
     yield from operations_of(services, routes, listeners, runtime)
 
 
-def _openid_login(logins: HttpLogins, config: BrokerConfig, runtime: Runtime) -> OpenIdLogin | None:
+def _openid_login(logins: HttpLogins, services: Services) -> OpenIdLogin | None:
+    config, runtime = services.config, services.runtime
     rules = config.openid
     if rules is None:
         return None
     from sprawl.api.openid_login import OpenIdLogin  # joserfc takes time to import
     from sprawl.security.openid import OpenIdProvider
 
-    secret = secret_in(runtime.files.read_bytes(config.secret_file), config.secret_file)
-    return OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, secret, config.http_path_prefix)
+    return OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, services.secrets, config.http_path_prefix)
 
 
 def operations_of(

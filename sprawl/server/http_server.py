@@ -23,7 +23,6 @@ from sprawl.collectors.client_metrics import ClientMetrics, count_left_out
 from sprawl.collectors.watch import Watch
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import secret_in
 from sprawl.config.listeners import HTTP, HttpAddress, address
 from sprawl.contract.nodes import CHART_DEFAULTS_PAGE, StopAnswer, StopVerdict
 from sprawl.extras import install_advice
@@ -240,7 +239,7 @@ class HttpServer:
             LoginDelays(config.connection_failed_authentication_delay_ms / 1000),
             None if self._tls is None else self._tls.principal_of,
             required=config.http_needs_login,
-            secret=secret_in(self._runtime.files.read_bytes(config.secret_file), config.secret_file),
+            secrets=services.secrets,
             cookie=f"sprawl-{services.identity.cluster_id}",
             admission=_admission(config, services),
             insecure=config.sprawl_insecure,

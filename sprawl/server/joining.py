@@ -13,13 +13,14 @@ from typing import Final
 from sprawl.calls.envelopes import call_envelope, opened_answer
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import secret_in
+from sprawl.config.identity import secrets_in
 from sprawl.config.listeners import Seed
 from sprawl.config.members import members_of, with_first_id
 from sprawl.contract.nodes import RESERVE_NODE_IDS, WantedNodeIds
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.security.access import Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.peers import STRANGER
 from sprawl.server.data_directory import prepare, prepare_all, read_secret
 from sprawl.wire.certificates import Certificates
@@ -43,7 +44,9 @@ def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
     Raises `ConfigError`, `OSError`.
     """
     secret = read_secret(config.secret_file)
-    cluster_id, first_id = run(ask_seeds(config, RealRuntime(), secret_in(secret, config.secret_file), nodes or 1))
+    cluster_id, first_id = run(
+        ask_seeds(config, RealRuntime(), ClusterSecrets(*secrets_in(secret, config.secret_file)), nodes or 1)
+    )
     config = with_first_id(config, first_id)
     if nodes is None:
         prepare(config, cluster_id, secret)
@@ -53,9 +56,9 @@ def join(config: BrokerConfig, nodes: int | None) -> BrokerConfig:
     return config
 
 
-async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes: int) -> tuple[str, int]:
+async def ask_seeds(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets, nodes: int) -> tuple[str, int]:
     """Returns the cluster's id and the id of the first node. Raises `ConfigError`."""
-    peers = newcomer_connections(config, runtime, secret)
+    peers = newcomer_connections(config, runtime, secrets)
     deadline = runtime.clock.monotonic() + _PATIENCE
     problems: dict[Seed, str] = {}
     try:
@@ -75,9 +78,9 @@ async def ask_seeds(config: BrokerConfig, runtime: Runtime, secret: bytes, nodes
     raise _not_joined(config, f"no answer for {_PATIENCE:g} s: {'; '.join(problems.values())}")
 
 
-def newcomer_connections(config: BrokerConfig, runtime: Runtime, secret: bytes) -> PeerConnections:
+def newcomer_connections(config: BrokerConfig, runtime: Runtime, secrets: ClusterSecrets) -> PeerConnections:
     """Returns connections to nodes for a process that is no node itself. Raises `ConfigError`."""
-    return PeerConnections(runtime, STRANGER, secret, lambda _: None, _encryption(config, runtime))
+    return PeerConnections(runtime, STRANGER, secrets, lambda _: None, _encryption(config, runtime))
 
 
 async def _ask(config: BrokerConfig, peers: PeerConnections, seed: Seed, nodes: int) -> tuple[str, int]:

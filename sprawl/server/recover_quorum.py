@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, closing, suppress
 from datetime import UTC, datetime
 
 from sprawl.config.broker import BrokerConfig
-from sprawl.config.identity import SECRET_FILE, secret_in
+from sprawl.config.identity import SECRET_FILE, secrets_in
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.voters import Address, ReplicaKey
@@ -19,6 +19,7 @@ from sprawl.objects.opening import OpenStore, open_store_here
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime, run
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.server.data_directory import directories_of_machine, private_files
 from sprawl.server.joining import newcomer_connections
 from sprawl.server.recovery.plan import RecoveryPlan, plan_recovery, recover
@@ -154,7 +155,7 @@ async def _check_lost(config: BrokerConfig, runtime: Runtime, plan: RecoveryPlan
     if path is None:
         say("  Not checked whether they still run, because the cluster's secret is not here: add --secret-file.")
         return
-    peers = newcomer_connections(config, runtime, secret_in(runtime.files.read_bytes(path), path))
+    peers = newcomer_connections(config, runtime, ClusterSecrets(*secrets_in(runtime.files.read_bytes(path), path)))
 
     async def runs(key: ReplicaKey) -> bool | None:
         """Returns None if a process listens there, but does not prove its identity."""

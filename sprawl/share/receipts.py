@@ -13,6 +13,8 @@ import struct
 from typing import Final, NamedTuple
 from uuid import UUID
 
+from sprawl.security.cluster_secrets import ClusterSecrets
+
 MEMBER_BYTES: Final = 12
 _VERSION: Final = 1
 _CONTENT: Final = struct.Struct(f">B16sIQ{MEMBER_BYTES}s")
@@ -33,12 +35,14 @@ def member_id_of(member: bytes) -> str:
 
 
 class ReceiptSigner:
-    def __init__(self, cluster_secret: bytes, group_id: str) -> None:
-        self._key = hmac.digest(cluster_secret, b"receipts of " + group_id.encode(), "sha256")
+    def __init__(self, secrets: ClusterSecrets, group_id: str) -> None:
+        label = b"receipts of " + group_id.encode()
+        self._signing_key = hmac.digest(secrets.signing, label, "sha256")
+        self._accepted_keys = [hmac.digest(secret, label, "sha256") for secret in secrets.accepted]
 
     def sign(self, receipt: Receipt) -> str:
         content = _CONTENT.pack(_VERSION, receipt.topic_id.bytes, receipt.partition, receipt.offset, receipt.member)
-        return base64.urlsafe_b64encode(content + self._signature(content)).decode()
+        return base64.urlsafe_b64encode(content + _signature(self._signing_key, content)).decode()
 
     def read(self, text: str) -> Receipt | None:
         """Returns None unless this cluster has signed the text for this group."""
@@ -46,10 +50,11 @@ class ReceiptSigner:
             return None
         signed = base64.urlsafe_b64decode(text)
         content, signature = signed[: _CONTENT.size], signed[_CONTENT.size :]
-        if not hmac.compare_digest(signature, self._signature(content)):
+        if not any(hmac.compare_digest(signature, _signature(key, content)) for key in self._accepted_keys):
             return None
         version, topic_id, partition, offset, member = _CONTENT.unpack(content)
         return Receipt(UUID(bytes=topic_id), partition, offset, member) if version == _VERSION else None
 
-    def _signature(self, content: bytes) -> bytes:
-        return hmac.digest(self._key, content, "sha256")[:_SIGNATURE_BYTES]
+
+def _signature(key: bytes, content: bytes) -> bytes:
+    return hmac.digest(key, content, "sha256")[:_SIGNATURE_BYTES]

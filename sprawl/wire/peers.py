@@ -13,11 +13,12 @@ import asyncio
 import hashlib
 import ssl
 from collections.abc import Awaitable, Callable, Container
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
 from sprawl.config import listeners
 from sprawl.runtime import Clock, Runtime
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.peers import (
     COULD_ENCRYPT,
     MECHANISM,
@@ -46,6 +47,7 @@ COOL_DOWN: Final = 0.05
 """Seconds after a failed attempt in which no other is made."""
 REFUSED_COOL_DOWN: Final = 1.0
 """The same, where the nodes do not belong together: that takes a person to mend."""
+_RETIRE_SECONDS: Final = 3.0
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _LONGEST_REASON: Final = 300
@@ -59,6 +61,8 @@ class PeerRefusedError(NotConnectedError):
 class _PeerConnection:
     client: KafkaClient
     peer: PeerIdentity
+    secret: bytes = field(repr=False)
+    """The secret that both ends have proved."""
 
 
 class PeerConnections:
@@ -66,7 +70,7 @@ class PeerConnections:
         self,
         runtime: Runtime,
         me: PeerIdentity,
-        secret: bytes,
+        secrets: ClusterSecrets,
         address_of: Callable[[int], Address | None],
         encryption: NodeEncryption | None = None,
         given_up: GivenUpNodes | None = None,
@@ -75,7 +79,7 @@ class PeerConnections:
         plain."""
         self._runtime = runtime
         self._me = me
-        self._secret = secret
+        self._secrets = secrets
         self._address_of = address_of
         self._encryption = encryption
         self._given_up = given_up
@@ -133,6 +137,11 @@ class PeerConnections:
             if to == node_id and name not in but:
                 lane.cut()
 
+    def end_revoked(self) -> None:
+        """Replaces the connections whose secret no longer counts."""
+        for lane in self._lanes.values():
+            lane.retire_unless(self._secrets.accepted)
+
     def drop_lane(self, name: str) -> None:
         """Cut a lane to all nodes, and forget it: whom it was for is gone."""
         for key in [key for key in self._lanes if key[1] == name]:
@@ -172,7 +181,7 @@ class PeerConnections:
         """Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
-        found: list[PeerIdentity] = []
+        found: list[_PeerConnection] = []
 
         async def authenticate() -> None:
             found.append(await self._authenticate(client, address[0], node_id))
@@ -194,9 +203,9 @@ class PeerConnections:
             if self._encryption is not None and not client.answered:
                 self._encryption.note_misunderstood(*address, with_tls=tls is not None)
             raise
-        return _PeerConnection(client, found[0])
+        return found[0]
 
-    async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> PeerIdentity:
+    async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> _PeerConnection:
         """Raises `ClientError`, `PeerRefused`."""
         nonce = self._runtime.token_bytes(NONCE_BYTES)
         if not await self._encrypted(client, host):
@@ -206,7 +215,7 @@ class PeerConnections:
                 nonce = nonce[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
         shown = client.certificate
         handshake = PeerClientHandshake(
-            self._me, self._secret, nonce, b"" if shown is None else hashlib.sha256(shown).digest()
+            self._me, self._secrets, nonce, b"" if shown is None else hashlib.sha256(shown).digest()
         )
         challenge = await _say(client, handshake.hello())
         if challenge.error_code:
@@ -221,7 +230,7 @@ class PeerConnections:
             raise PeerRefused(_readable(verdict.error_message))
         if node_id is not None and peer.node_id != node_id:
             raise PeerRefused(f"this address belongs to {peer}, not to node {node_id}")
-        return peer
+        return _PeerConnection(client, peer, handshake.secret)
 
     async def _encrypted(self, client: KafkaClient, host: str) -> bool:
         """Returns True if the peer handshake can begin inside TLS. Older nodes lack that. Raises `ClientError`."""
@@ -285,6 +294,11 @@ class _Lane:
             if found is None:
                 raise self._failed() or NotConnectedError(f"{_name(address)}: connection lost")
             return found
+
+    def retire_unless(self, accepted: Container[bytes]) -> None:
+        """Cuts a connection with another secret. It does so a little later, when a true peer has closed it in order."""
+        if self._connection is not None and self._connection.secret not in accepted:
+            asyncio.get_running_loop().call_later(_RETIRE_SECONDS, self._connection.client.abort)
 
     def cut(self) -> None:
         if self._attempt is not None:

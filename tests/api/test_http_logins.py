@@ -18,6 +18,7 @@ from sprawl.metadata.security_image import SecurityImage
 from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import ANONYMOUS, Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.scram import ScramMechanism, credential_of, salted_password
 
@@ -50,7 +51,13 @@ async def test_passwords_and_certificates_log_callers_in() -> None:
         return ANONYMOUS if certificate is None else Principal("User", certificate.decode())
 
     logins = HttpLogins(
-        listeners, lambda: now.image, runtime, LoginDelays(0.0), principal_of, required=True, secret=SECRET
+        listeners,
+        lambda: now.image,
+        runtime,
+        LoginDelays(0.0),
+        principal_of,
+        required=True,
+        secrets=ClusterSecrets(SECRET),
     )
 
     async def refused(request: HttpRequest) -> None:
@@ -69,7 +76,9 @@ async def test_passwords_and_certificates_log_callers_in() -> None:
     await refused(asked("bea", "pencil"))
     for header in ("Basic ü", "Basic !", "Basic /w==", "Bearer eyJ0"):
         await refused(HttpRequest("GET", "/v1/x", headers={"authorization": header}))
-    open_to_all = HttpLogins({}, SecurityImage, runtime, LoginDelays(0.0), None, required=False, secret=SECRET)
+    open_to_all = HttpLogins(
+        {}, SecurityImage, runtime, LoginDelays(0.0), None, required=False, secrets=ClusterSecrets(SECRET)
+    )
     assert await open_to_all.identify(asked()) == ANONYMOUS
     runtime.close()
 
@@ -78,7 +87,13 @@ async def test_a_session_lasts_until_the_password_changes() -> None:
     runtime, now = RealRuntime(), SimpleNamespace(image=scram("pencil"))
     listeners = {"PUBLIC": ListenerLogins({"SCRAM-SHA-256": 0}, {})}
     logins = HttpLogins(
-        listeners, lambda: now.image, runtime, LoginDelays(0.0), lambda _: ANONYMOUS, required=True, secret=SECRET
+        listeners,
+        lambda: now.image,
+        runtime,
+        LoginDelays(0.0),
+        lambda _: ANONYMOUS,
+        required=True,
+        secrets=ClusterSecrets(SECRET),
     )
 
     async def session() -> tuple[str, dict[str, str]]:
@@ -102,7 +117,7 @@ async def test_a_session_lasts_until_the_password_changes() -> None:
         await logins.open_session("bea", "pencil", {}, "192.0.2.7")
     assert caught.value.status == 401
     in_plain_text = HttpLogins(
-        listeners, lambda: now.image, runtime, LoginDelays(0.0), None, required=True, secret=SECRET
+        listeners, lambda: now.image, runtime, LoginDelays(0.0), None, required=True, secrets=ClusterSecrets(SECRET)
     )
     with pytest.raises(Problem) as caught:
         await in_plain_text.open_session("bea", "another", {}, "192.0.2.7")
@@ -118,12 +133,16 @@ async def test_all_nodes_accept_a_session_and_keep_it_alive(monkeypatch: pytest.
 
     def node(secret: bytes = SECRET, password: str = "secret") -> HttpLogins:
         logins = {"PUBLIC": ListenerLogins({"PLAIN": 0}, {"ann": password})}
-        return HttpLogins(logins, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=secret)
+        return HttpLogins(
+            logins, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secrets=ClusterSecrets(secret)
+        )
 
-    first = HttpLogins(listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=SECRET)
+    first = HttpLogins(
+        listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secrets=ClusterSecrets(SECRET)
+    )
     headers = {"cookie": (await first.open_session("ann", "secret", {}, "127.0.0.1")).partition(";")[0]}
     assert await node().identify(HttpRequest("GET", "/v1/x", headers=headers)) == Principal("User", "ann")
-    for other in (node(secret=b"of another cluster"), node(password="changed")):
+    for other in (node(secrets=ClusterSecrets(b"of another cluster")), node(password="changed")):
         with pytest.raises(Problem):
             await other.identify(HttpRequest("GET", "/v1/x", headers=headers))
     assert node().renewal(headers) == ""
@@ -137,7 +156,7 @@ async def test_all_nodes_accept_a_session_and_keep_it_alive(monkeypatch: pytest.
 
 
 def test_sessions_end_when_they_are_old_idle_closed_or_forged() -> None:
-    sessions = HttpSessions(SECRET, lambda user: {"änn": b"pencil"}.get(user, b""))
+    sessions = HttpSessions(ClusterSecrets(SECRET), lambda user: {"änn": b"pencil"}.get(user, b""))
     fresh, used = HttpSession("a", "änn", 0, 0), HttpSession("a", "änn", 0, LIFETIME_MS)
     assert sessions.find(sessions.token(fresh), IDLE_MS) == fresh
     assert sessions.find(sessions.token(fresh), IDLE_MS + 1) is None
@@ -182,7 +201,9 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
 
     def node(secret: bytes = SECRET, password: str = "secret") -> HttpLogins:
         listeners = {"PUBLIC": ListenerLogins({"PLAIN": 0}, {"ann": password, "bea": password})}
-        return HttpLogins(listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=secret)
+        return HttpLogins(
+            listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secrets=ClusterSecrets(secret)
+        )
 
     def bearer(token: str) -> HttpRequest:
         return HttpRequest("GET", "/v1/x", headers={"authorization": f"Bearer {token}"}, client_host="127.0.0.1")
@@ -195,7 +216,7 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
     for wrong in (of_another, name, f"{name}.", f"{token}x", "\xff", ""):
         with pytest.raises(Problem, match="this token is not valid"):
             await node().identify(bearer(wrong))
-    for other in (node(secret=b"of another cluster"), node(password="changed")):
+    for other in (node(secrets=ClusterSecrets(b"of another cluster")), node(password="changed")):
         with pytest.raises(Problem, match="this token is not valid"):
             await other.identify(bearer(token))
     with pytest.raises(Problem, match="needs the name and password"):
@@ -208,7 +229,16 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
 async def test_programs_on_other_machines_send_no_password_as_clear_text() -> None:
     runtime = RealRuntime()
     listeners = {"PUBLIC": ListenerLogins({"PLAIN": 0}, {"ann": "secret"})}
-    node = partial(HttpLogins, listeners, SecurityImage, runtime, LoginDelays(0.0), None, required=True, secret=SECRET)
+    node = partial(
+        HttpLogins,
+        listeners,
+        SecurityImage,
+        runtime,
+        LoginDelays(0.0),
+        None,
+        required=True,
+        secrets=ClusterSecrets(SECRET),
+    )
     remote = replace(asked("ann", "secret"), client_host="192.0.2.7")
     with pytest.raises(Problem, match="passwords need TLS"):
         await node().identify(remote)
@@ -222,7 +252,14 @@ async def test_programs_have_a_way_in_where_only_a_provider_asks_for_logins() ->
     runtime, image = RealRuntime(), scram("pencil")
     admission = ConsoleAdmission(frozenset({"Group:staff"}), frozenset(), dict)
     logins = HttpLogins(
-        {}, lambda: image, runtime, LoginDelays(0.0), None, required=True, secret=SECRET, admission=admission
+        {},
+        lambda: image,
+        runtime,
+        LoginDelays(0.0),
+        None,
+        required=True,
+        secrets=ClusterSecrets(SECRET),
+        admission=admission,
     )
     assert await logins.identify(asked("bea", "pencil")) == Principal("User", "bea")
     assert await logins.identify(asked(), required=False) == ANONYMOUS, "the registry's own address"

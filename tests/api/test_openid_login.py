@@ -23,6 +23,7 @@ from sprawl.reporting.http import HttpRequest
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import UNKNOWN_GROUPS, Operation, Principal, ResourceType
 from sprawl.security.acl import AclEntry, Pattern, Permission
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.openid import OpenIdProvider
 from tests.api.identity_provider import Issuer
@@ -54,10 +55,14 @@ async def served(
             LoginDelays(0.0),
             None,
             required=True,
-            secret=b"of the cluster",
+            secrets=ClusterSecrets(b"of the cluster"),
             admission=ConsoleAdmission(rules.allowed, frozenset(), acls),
         )
-        yield issuer, OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, b"of the cluster"), logins
+        yield (
+            issuer,
+            OpenIdLogin(OpenIdProvider(rules, runtime), logins, runtime, ClusterSecrets(b"of the cluster")),
+            logins,
+        )
     runtime.close()
 
 

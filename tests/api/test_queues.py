@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from sprawl.contract.queues import ReceiptsCall
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.share.receipts import Receipt, ReceiptSigner
 from sprawl_protocol.primitives import NO_ID
 from tests.api.asked import RESTRICTED, Asked, asked
@@ -97,11 +98,15 @@ async def test_in_batches_only_the_records_behind_a_released_one_are_refused(tmp
 
 
 def test_a_receipt_fits_only_its_cluster_and_group_and_cannot_be_changed() -> None:
-    signer = ReceiptSigner(b"secret", "invoices")
+    signer = ReceiptSigner(ClusterSecrets(b"secret"), "invoices")
     receipt = Receipt(NO_ID, 3, 2**40, b"m" * 12)
     text = signer.sign(receipt)
     assert signer.read(text) == receipt
-    assert ReceiptSigner(b"secret", "mails").read(text) is ReceiptSigner(b"other", "invoices").read(text) is None
+    assert (
+        ReceiptSigner(ClusterSecrets(b"secret"), "mails").read(text)
+        is ReceiptSigner(ClusterSecrets(b"other"), "invoices").read(text)
+        is None
+    )
     changed = [text[:at] + ("B" if sign == "A" else "A") + text[at + 1 :] for at, sign in enumerate(text)]
     assert not any(map(signer.read, [*changed, "", text[:-1], f"{text}\n", "ü" * len(text)]))
 

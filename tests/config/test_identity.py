@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import Identity, establish, identity_in, new_secret, secret_in
+from sprawl.config.identity import Identity, establish, identity_in, new_secret, secrets_in
 from sprawl.runtime.real import RealRuntime
 from sprawl_protocol.identifiers import new_uuid, text_of
 
@@ -49,14 +49,14 @@ def test_the_state_is_plain_json() -> None:
 def test_a_secret_is_read_as_it_was_written_and_is_its_own_each_time() -> None:
     texts = {new_secret(RUNTIME) for _ in range(10)}
     assert len(texts) == 10
-    assert {len(secret_in(text, "f")) for text in texts} == {32}
-    assert secret_in(b" AAAAAAAAAAAAAAAA\nAAAAAAAA \r\n", "f") == bytes(18)
-    assert secret_in(("A" * 24).encode("utf-16"), "f") == bytes(18)
+    assert {len(secrets_in(text, "f")[0]) for text in texts} == {32}
+    assert secrets_in(b" AAAAAAAAAAAAAAAA\nAAAAAAAA \r\n", "f") == (bytes(18),)
+    assert secrets_in(("A" * 24).encode("utf-16"), "f") == (bytes(18),)
 
 
 @pytest.mark.parametrize("text", [b"", b"\n", b"c2hvcnQ=", b"not base64 at all, though long enough", b"\xff" * 40])
 def test_invalid_secret_file_is_refused_without_showing_its_content(text: bytes) -> None:
     with pytest.raises(ConfigError) as refused:
-        secret_in(text, "/the/file")
+        secrets_in(text, "/the/file")
     assert "/the/file" in str(refused.value)
     assert not text.strip() or text.decode("latin-1").strip() not in str(refused.value)

@@ -23,13 +23,14 @@ from sprawl.gossip.envelope import (
     extract,
 )
 from sprawl.gossip.members import Peer
+from sprawl.security.cluster_secrets import ClusterSecrets
 
 SECRET = b"s" * 32
 CLUSTER = "kHpQbWTaQ2yzPzbJc0P0Vw"
 
 
 def envelope(node_id: int, life: int = 1, secret: bytes = SECRET, cluster_id: str = CLUSTER) -> Envelope:
-    return Envelope(secret, cluster_id, node_id, life)
+    return Envelope(ClusterSecrets(secret), cluster_id, node_id, life)
 
 
 def peer(node_id: int, life: int = 1) -> Peer:

@@ -21,6 +21,7 @@ from sprawl.handlers.api_versions import ApiVersionsHandlers
 from sprawl.handlers.login import LoginHandlers
 from sprawl.handlers.node_logins import NodeLogins
 from sprawl.metadata.image import MetadataImage
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.admission import ConnectionLimits
@@ -54,10 +55,12 @@ class Party:
     async def _start(self, seeds: list[tuple[str, int]], secret: bytes, directory: str, cluster: str) -> None:
         runtime = self.machine.runtime
         me = GossipMember(self.node_id, directory or f"directory-{self.node_id}", self.name, PORT, self.name, PORT)
-        self.gossip = Gossip(runtime, me, cluster, secret, "0.0.0.0", PORT, SETTINGS, on_event=self.events.append)
+        self.gossip = Gossip(
+            runtime, me, cluster, ClusterSecrets(secret), "0.0.0.0", PORT, SETTINGS, on_event=self.events.append
+        )
         self.gossip.set_seeds(seeds)
         identity = PeerIdentity(me.node_id, me.directory_id, cluster)
-        nodes = NodeLogins(identity, secret, runtime, "PLAINTEXT", push_pull=self.gossip.accept)
+        nodes = NodeLogins(identity, ClusterSecrets(secret), runtime, "PLAINTEXT", push_pull=self.gossip.accept)
         routes: dict[ApiKey, Handler] = {
             **LoginHandlers([nodes], runtime.clock, LoginDelays(0.1)).routes(),
             **ApiVersionsHandlers(lambda _: routes, lambda: MetadataImage(cluster), me.node_id).routes(),
@@ -288,6 +291,6 @@ def test_a_member_that_packets_cannot_hold_is_refused_at_once(world: Simulation)
     async def story() -> None:
         me = replace(GossipMember(1, "d", "h", PORT, "h", PORT), rack="r" * 200)
         with pytest.raises(ValueError, match="rack"):
-            Gossip(world.driver.runtime, me, CLUSTER, SECRET, "0.0.0.0", PORT)
+            Gossip(world.driver.runtime, me, CLUSTER, ClusterSecrets(SECRET), "0.0.0.0", PORT)
 
     play(world, story())

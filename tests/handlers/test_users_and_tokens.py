@@ -14,6 +14,7 @@ from sprawl.handlers.credentials import ScramUserHandlers, TokenHandlers
 from sprawl.handlers.forwarder import EnvelopeHandlers, sealed
 from sprawl.handlers.login import ScramCredentials, ScramExchange
 from sprawl.security.access import ANONYMOUS, Operation, Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import AuthenticatedClient, LoginRefused
 from sprawl.security.scram import ScramMechanism, TokenPasswords, salted_password
 from sprawl.wire.dispatch import RequestContext
@@ -50,7 +51,7 @@ class Served:
 
         self.access = Denying()
         passwords = TokenPasswords(key)
-        self.credentials = ScramCredentials(image, passwords, b"secret", runtime)
+        self.credentials = ScramCredentials(image, passwords, ClusterSecrets(b"secret"), runtime)
         ids = iter(f"token-{number}" for number in range(100))
         lifetimes = TokenLifetimes(1_000_000, 100_000)
         self.routes = {

@@ -13,6 +13,7 @@ from sprawl.handlers.login import ScramCredentials
 from sprawl.node.initial_users import parse_users
 from sprawl.node.node import BrokerNode
 from sprawl.operations.users import delete_users, set_password
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.scram import ScramMechanism, ScramUser, TokenPasswords
 from sprawl.wire.client import KafkaClient
 from sprawl.wire.sasl import Credentials, SaslError, prove
@@ -127,7 +128,9 @@ def test_a_deleted_user_loses_connections_and_tokens_although_the_name_returns()
     async def story(runtime, node, queries) -> None:
         former = await connected(runtime, "alice")
         token = await former.request(CreateDelegationTokenRequest())
-        credentials = ScramCredentials(lambda: node.image, TokenPasswords("for tokens"), b"secret", runtime)
+        credentials = ScramCredentials(
+            lambda: node.image, TokenPasswords("for tokens"), ClusterSecrets(b"secret"), runtime
+        )
         by_token, _ = await credentials.of(ScramUser(token.token_id, by_token=True), ScramMechanism(2))
         assert not by_token.is_revoked()
         await delete_users(queries, ["alice"])

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.peers import (
     COULD_ENCRYPT,
     MAX_MESSAGE_BYTES,
@@ -32,7 +33,9 @@ def sides(
     client: PeerIdentity = ONE, server: PeerIdentity = TWO, *, client_secret: bytes = SECRET, round_: int = 0
 ) -> tuple[PeerClientHandshake, PeerServerHandshake]:
     nonces = (bytes([round_]) + CLIENT_NONCE[1:], bytes([round_]) + SERVER_NONCE[1:])
-    return PeerClientHandshake(client, client_secret, nonces[0]), PeerServerHandshake(server, SECRET, nonces[1])
+    return PeerClientHandshake(client, ClusterSecrets(client_secret), nonces[0]), PeerServerHandshake(
+        server, ClusterSecrets(SECRET), nonces[1]
+    )
 
 
 def refusals(client: PeerClientHandshake, server: PeerServerHandshake) -> tuple[str, str]:
@@ -179,8 +182,8 @@ def test_garbage_is_refused_on_either_side(data: bytes) -> None:
 
 def test_peer_handshake_refuses_different_certificate_hashes() -> None:
     def bound(hash_at_client: bytes, hash_at_server: bytes) -> tuple[PeerClientHandshake, PeerServerHandshake]:
-        client = PeerClientHandshake(ONE, SECRET, CLIENT_NONCE, hash_at_client)
-        return client, PeerServerHandshake(TWO, SECRET, SERVER_NONCE, hash_at_server)
+        client = PeerClientHandshake(ONE, ClusterSecrets(SECRET), CLIENT_NONCE, hash_at_client)
+        return client, PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE, hash_at_server)
 
     client, server = bound(b"h" * 32, b"h" * 32)
     assert server.accept(client.answer(server.challenge(client.hello()))) == ONE
@@ -191,8 +194,8 @@ def test_peer_handshake_refuses_different_certificate_hashes() -> None:
 
 def test_peer_handshake_detects_encryption_downgrade() -> None:
     marked = CLIENT_NONCE[: -len(COULD_ENCRYPT)] + COULD_ENCRYPT
-    client = PeerClientHandshake(ONE, SECRET, marked)
-    old = PeerServerHandshake(TWO, SECRET, SERVER_NONCE)
+    client = PeerClientHandshake(ONE, ClusterSecrets(SECRET), marked)
+    old = PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE)
     assert old.accept(client.answer(old.challenge(client.hello()))) == ONE
     with pytest.raises(PeerRefused, match="to prevent it"):
-        PeerServerHandshake(TWO, SECRET, SERVER_NONCE, can_encrypt=True).challenge(client.hello())
+        PeerServerHandshake(TWO, ClusterSecrets(SECRET), SERVER_NONCE, can_encrypt=True).challenge(client.hello())

@@ -9,7 +9,8 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
-from sprawl.config.identity import SECRET_FILE, secret_in
+from sprawl.config.identity import SECRET_FILE, secrets_in
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.server import joining
 from sprawl.server.data_directory import must_join, with_ids_of_directories
 from tests.test_full_disk_simulated import controller
@@ -21,9 +22,9 @@ def test_machines_that_join_together_get_different_ids_through_any_node() -> Non
     async def story() -> None:
         def ask(seed: str, nodes: int, key: bytes = b"", **settings: str):
             config = BrokerConfig.of({"sprawl.seeds": f"{seed}:9092", **settings})
-            return joining.ask_seeds(config, world.driver.runtime, key or secret, nodes)
+            return joining.ask_seeds(config, world.driver.runtime, ClusterSecrets(key or secret), nodes)
 
-        secret = secret_in(cluster.members[1].machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"), "")
+        (secret,) = secrets_in(cluster.members[1].machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"), "")
         early = asyncio.gather(ask("n1", 3), ask("n2", 3), ask("n3", 3))
         await asyncio.sleep(3)
         cluster.start()

@@ -15,6 +15,7 @@ from sprawl.handlers.login import ClientLogins, LoginHandlers, ScramCredentials
 from sprawl.handlers.node_logins import NodeLogins
 from sprawl.metadata.image import MetadataImage
 from sprawl.runtime.real import RealRuntime
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import GOSSIP_MECHANISM, MECHANISM, PeerIdentity
 from sprawl.security.scram import TokenPasswords
@@ -48,10 +49,12 @@ class Client:
         self.asked: list[RequestContext] = []
         self.counted: list[str] = []
         runtime = RealRuntime()
-        nodes = NodeLogins(PeerIdentity(1, "directory", "cluster"), bytes(32), runtime, nodes_on)
+        nodes = NodeLogins(PeerIdentity(1, "directory", "cluster"), ClusterSecrets(bytes(32)), runtime, nodes_on)
         plain = ListenerLogins({"PLAIN": max_reauth_ms}, {"alice": "secret"})
         logins = ClientLogins({"PLAINTEXT": plain}, runtime)
-        logins.open(ScramCredentials(lambda: MetadataImage("cluster"), TokenPasswords(None), b"", runtime))
+        logins.open(
+            ScramCredentials(lambda: MetadataImage("cluster"), TokenPasswords(None), ClusterSecrets(b""), runtime)
+        )
         self.harness = Harness(
             {
                 **LoginHandlers([nodes, logins], runtime.clock, LoginDelays(delay), self.count).routes(),

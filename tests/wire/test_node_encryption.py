@@ -17,6 +17,7 @@ from sprawl.handlers.node_logins import NodeLogins
 from sprawl.metadata.image import MetadataImage
 from sprawl.node.services import UNAUTHENTICATED
 from sprawl.runtime.real import RealRuntime
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import PeerIdentity
 from sprawl.wire.admission import ConnectionLimits
@@ -50,7 +51,7 @@ class Cluster:
         server = None if old_server else NodeEncryption(lambda: tls, stays_here=elsewhere)
         self.routes: dict[ApiKey, Handler] = {
             **LoginHandlers(
-                [NodeLogins(TWO, SECRET, runtime, "FIRST", server)], runtime.clock, LoginDelays(0.1)
+                [NodeLogins(TWO, ClusterSecrets(SECRET), runtime, "FIRST", server)], runtime.clock, LoginDelays(0.1)
             ).routes(),
             **ApiVersionsHandlers(lambda _: self.routes, lambda: MetadataImage(CLUSTER), 2).routes(),
             ApiKey.HEARTBEAT: self.heartbeat,
@@ -78,7 +79,9 @@ class Cluster:
     async def ask(self, secret: bytes = SECRET, encryption: NodeEncryption | None = None) -> RequestContext:
         """Sends requests of node 1, and returns the connection as node 2 sees it."""
         address = ("127.0.0.1", self.listener.port)
-        peers = PeerConnections(self.runtime, ONE, secret, lambda _: address, encryption or self.encryption)
+        peers = PeerConnections(
+            self.runtime, ONE, ClusterSecrets(secret), lambda _: address, encryption or self.encryption
+        )
         try:
             for size in (1, 30_000):
                 request = HeartbeatRequest(group_id="g" * size)
@@ -173,7 +176,7 @@ async def test_a_node_that_died_during_a_connection_is_asked_in_the_same_way_aft
     dying = await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0)
     host, port = dying.sockets[0].getsockname()
     for expected in (NotConnectedError, NotListeningError):
-        peers = PeerConnections(runtime, ONE, SECRET, lambda _: None, encryption)
+        peers = PeerConnections(runtime, ONE, ClusterSecrets(SECRET), lambda _: None, encryption)
         with pytest.raises(expected):
             await peers.identity_at(host, port)
         await peers.close()

@@ -21,6 +21,7 @@ from sprawl.metadata.image import MetadataImage
 from sprawl.node.services import APIS, UNAUTHENTICATED
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import Principal
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.logins import LoginDelays
 from sprawl.security.peers import MECHANISM, PeerIdentity
 from sprawl.wire.admission import Admission, ConnectionLimits, Unlimited
@@ -72,7 +73,9 @@ class Server:
         self.let_go = asyncio.Event()
         self.let_go.set()
         self.routes: dict[ApiKey, Handler] = {
-            **LoginHandlers([NodeLogins(me, SECRET, runtime, "PLAINTEXT")], runtime.clock, LoginDelays(0.1)).routes(),
+            **LoginHandlers(
+                [NodeLogins(me, ClusterSecrets(SECRET), runtime, "PLAINTEXT")], runtime.clock, LoginDelays(0.1)
+            ).routes(),
             **ApiVersionsHandlers(lambda _: self.routes, lambda: MetadataImage(CLUSTER), me.node_id).routes(),
             ApiKey.HEARTBEAT: self.heartbeat,
             ApiKey.VOTE: for_callers(APIS[ApiKey.VOTE], self.vote),
@@ -128,7 +131,9 @@ class World:
 
     @asynccontextmanager
     async def peers(self, me: PeerIdentity | None = None, secret: bytes = SECRET) -> AsyncIterator[PeerConnections]:
-        peers = PeerConnections(self.one.runtime, identity(1) if me is None else me, secret, self.addresses.get)
+        peers = PeerConnections(
+            self.one.runtime, identity(1) if me is None else me, ClusterSecrets(secret), self.addresses.get
+        )
         try:
             yield peers
         finally:

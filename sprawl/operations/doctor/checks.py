@@ -25,6 +25,7 @@ from sprawl.operations.doctor.lag import check_lags, check_verdicts
 from sprawl.operations.doctor.load import check_loads, check_traffic
 from sprawl.operations.doctor.machines import check_machines
 from sprawl.operations.doctor.partitions import check_damage, check_leaders, check_replicas
+from sprawl.operations.doctor.secret import check_secret
 from sprawl.operations.doctor.settings import check_settings
 
 CHECKS: Final = tuple(DoctorCheck)
@@ -52,6 +53,7 @@ def diagnose(facts: Facts, *, most_lag: int | None = None) -> list[Finding]:
         *check_verdicts(facts),
         *check_lags(facts, most_lag),
         *check_settings(facts),
+        *check_secret(facts.secret_rotation),
         *check_loads(facts),
         *check_traffic(facts),
         *check_backup(facts),

@@ -199,10 +199,13 @@ async def facts_of(
     if answering and not silent:
         rules = blind_host_rules(cluster, answering[0], has_acls=access.checked)
         blind = await attempt(DoctorCheck.SETTINGS, rules, None)
+    has_http = alerts is not None and DoctorCheck.ALERTS not in unknown
+    rotation = await attempt(DoctorCheck.SETTINGS, cluster.secret_rotation(), None) if has_http else None
     return replace(
         facts,
         disks=disks,
         blind_host_rules=blind,
+        secret_rotation=rotation,
         secret_files={
             broker: await _secret_file(cluster, broker) for broker in answering if controller == NO_CONTROLLER
         },

@@ -12,6 +12,7 @@ from sprawl.contract.diagnosis import (
     DoctorCheck,
 )
 from sprawl.contract.loads import ClusterBackup, LoadRow
+from sprawl.contract.secret_rotation import SecretRotation
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.acl_reasons import Settings
@@ -70,6 +71,7 @@ class Facts:
     """Silent brokers whose port is closed. Without a controller, they are never fenced."""
     secret_files: Mapping[int, str] = field(default_factory=dict)
     """The secret's file of each broker that answers, or an empty text. Is only collected without a controller."""
+    secret_rotation: SecretRotation | None = None
     loads: Sequence[LoadRow] = ()
     """Load of each node, as `GET /v1/load` returns it."""
     backup: ClusterBackup | None = None

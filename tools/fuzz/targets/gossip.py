@@ -22,6 +22,7 @@ from sprawl.gossip.packets import (
     encode_snapshot,
 )
 from sprawl.gossip.swim import Swim
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl_protocol.errors import ProtocolError
 from tools.fuzz.verdicts import FuzzTarget
 
@@ -68,7 +69,7 @@ def _read_snapshot(data: bytes) -> None:
 
 
 def _read_packet(data: bytes) -> None:
-    Envelope(_SECRET, "cluster", _ME.node_id, _LIFE).open(data)
+    Envelope(ClusterSecrets(_SECRET), "cluster", _ME.node_id, _LIFE).open(data)
 
 
 # -- samples -----------------------------------------------------------------------------------------------------
@@ -97,7 +98,7 @@ def _sample_snapshot(rng: Random) -> bytes:
 
 
 def _sample_packet(rng: Random) -> bytes:
-    sender = Envelope(_SECRET, "cluster", _SENDER.node_id, _LIFE)
+    sender = Envelope(ClusterSecrets(_SECRET), "cluster", _SENDER.node_id, _LIFE)
     return sender.seal(_sample_message(rng), Peer(_ME.node_id, _LIFE, "", 0))
 
 

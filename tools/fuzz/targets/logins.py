@@ -20,6 +20,7 @@ from joserfc.jwk import KeySet, OKPKey
 from sprawl.config.access import BearerRules
 from sprawl.security.bearer_tokens import InvalidToken, keys_in, token_in, verify
 from sprawl.security.certificate_principals import PrincipalRefused, subject_of
+from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.key_stores import KeyStoreError, read_key_store, read_trust_store
 from sprawl.security.logins import LoginRefused, PlainExchange
 from sprawl.security.peers import PeerClientHandshake, PeerIdentity, PeerRefused, PeerServerHandshake
@@ -119,22 +120,22 @@ _NONCE: Final = bytes(32)
 
 
 def _read_hello(data: bytes) -> None:
-    PeerServerHandshake(_SERVER, b"secret", _NONCE).challenge(data)
+    PeerServerHandshake(_SERVER, ClusterSecrets(b"secret"), _NONCE).challenge(data)
 
 
 def _read_challenge(data: bytes) -> None:
-    client = PeerClientHandshake(_CLIENT, b"secret", _NONCE)
+    client = PeerClientHandshake(_CLIENT, ClusterSecrets(b"secret"), _NONCE)
     client.answer(data)
     assert client.server() == _SERVER
 
 
 def _sample_hello(rng: Random) -> bytes:
-    return PeerClientHandshake(_CLIENT, b"secret", rng.randbytes(32)).hello()
+    return PeerClientHandshake(_CLIENT, ClusterSecrets(b"secret"), rng.randbytes(32)).hello()
 
 
 def _sample_challenge(rng: Random) -> bytes:
-    hello = PeerClientHandshake(_CLIENT, b"secret", _NONCE).hello()
-    return PeerServerHandshake(_SERVER, b"secret", rng.randbytes(32)).challenge(hello)
+    hello = PeerClientHandshake(_CLIENT, ClusterSecrets(b"secret"), _NONCE).hello()
+    return PeerServerHandshake(_SERVER, ClusterSecrets(b"secret"), rng.randbytes(32)).challenge(hello)
 
 
 # -- key stores --------------------------------------------------------------------------------------------------
