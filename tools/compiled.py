@@ -33,6 +33,7 @@ if TYPE_CHECKING:
 
 MODULES: Final = """
     sprawl.any_node.fetch
+    sprawl.any_node.fetch_turns
     sprawl.any_node.leader_sessions
     sprawl.any_node.produce
     sprawl.any_node.relay

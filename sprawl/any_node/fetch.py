@@ -16,14 +16,21 @@ from functools import partial
 from math import inf
 from typing import Final
 
-from sprawl.any_node.leader_sessions import FetchRelays, LeaderSessions, RemotePartition, has_more, make_due
+from sprawl.any_node.leader_sessions import (
+    FetchRelays,
+    LeaderSession,
+    LeaderSessions,
+    RemotePartition,
+    has_more,
+    make_due,
+)
 from sprawl.handlers.fetch import ANY_REPLICA_SINCE, ConsumerFetch, FetchHandlers, replica_id_of
 from sprawl.handlers.forwarder import NOBODY, Forwarder
 from sprawl.partitions.fetch_sessions import INITIAL_EPOCH, UNTOLD, FetchSession, Wanted
 from sprawl.pending.pending_fetch import FetchServices, Work
 from sprawl.runtime.pauses import set_within
 from sprawl.wire.dispatch import Later, RequestContext
-from sprawl.wire.memory import MEMORY_SECONDS
+from sprawl.wire.memory import INITIAL_WINDOW, MEMORY_SECONDS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
 
@@ -32,6 +39,7 @@ _GATHER_SECONDS: Final = 0.02
 _REFILL_SECONDS: Final = 0.1
 """Time after which a leader is asked again, while the response lacks `min_bytes`."""
 _LONGEST_GATHER: Final = 1.0
+_SHORTEST_WAIT: Final = 0.001
 
 
 class AnyNodeFetches:
@@ -71,6 +79,10 @@ class AnyNodeFetch(ConsumerFetch):
         """True if a leader has filled its window since the last refill, so that a larger piece may bring more."""
         self._is_incomplete = False
         """True if the present look must ask a leader, because this node has failed as a follower."""
+        self._ahead: list[int] = []
+        """Nodes whose backlog sits out in the present look (`fetch_turns.py`)."""
+        self._waits_since = inf
+        """Time since which the response waits for the turn of a leader."""
 
     def begin(self) -> FetchResponse | Awaitable[FetchResponse] | Later:
         session, sessions = self.session, self._sessions()
@@ -80,8 +92,10 @@ class AnyNodeFetch(ConsumerFetch):
                 sessions.remove_unwanted()
             for leader in sessions.leaders.values():
                 leader.is_served = False
-                if self.request.max_wait_ms <= 0 and leader.partitions:
+                if (self.request.max_wait_ms <= 0 or sessions.is_suspended) and leader.partitions:
                     leader.prompt()
+            sessions.is_suspended = False
+            sessions.turns.note_pause(max(session.latest_fetch.at - session.answered_at, 0.0))
             if not session.due and session.partitions:
                 session.due[next(iter(session.partitions))] = False  # a look ends with the requests to the leaders
         return super().begin()
@@ -89,6 +103,44 @@ class AnyNodeFetch(ConsumerFetch):
     def _sessions(self) -> LeaderSessions | None:
         sessions: LeaderSessions | None = self.session.leaders
         return sessions
+
+    # -- turns of a backlog -----------------------------------------------------------------------------------------
+
+    def begin_look(self) -> None:
+        super().begin_look()
+        self._ahead.clear()
+        sessions = self._sessions()
+        if sessions is not None and (behind := sessions.behind()) and self._allowance(sessions) > 0:
+            self._ahead = sessions.turns.ahead_of(behind)
+
+    def _allowance(self, sessions: LeaderSessions) -> float:
+        """Returns the seconds for which this response may still wait for the turn of a leader, and begins that wait."""
+        if self.size >= self.max_bytes:
+            return 0.0
+        now: float = self.node.clock.monotonic()
+        self._waits_since = min(self._waits_since, now)
+        left = self._waits_since + sessions.turns.allowance - now
+        return left if left > _SHORTEST_WAIT else 0.0
+
+    def _count_turns(self, sessions: LeaderSessions, behind: list[int]) -> None:
+        turns = {node: self._turns_at(sessions.leaders[node]) for node in behind if sessions.leaders[node].is_served}
+        if self._slow is not None:
+            read_here = self._slow.gathered
+            with_more = [wanted for wanted in self.session.due if wanted.partition is not None]
+            turns[self._routing.node_id] = _mean_turns(
+                {wanted: read_here[wanted].size if wanted in read_here else 0 for wanted in with_more}
+            )
+        sessions.turns.note_served(turns, behind)
+
+    def _turns_at(self, leader: LeaderSession) -> float:
+        sizes: dict[Wanted, int] = {}
+        for remote in leader.partitions.values():
+            wanted, size = remote.wanted, self._relayed.get(remote.wanted, 0)
+            end = remote.last_stable_offset if self.with_aborted else remote.high_watermark
+            has_caught_up = 0 < size < INITIAL_WINDOW and not has_more(wanted, self.rows[wanted])
+            if wanted.place.fetch_offset < end and not has_caught_up:
+                sizes[wanted] = size
+        return _mean_turns(sizes) if sizes else 1.0
 
     # -- one partition ----------------------------------------------------------------------------------------------
 
@@ -113,7 +165,12 @@ class AnyNodeFetch(ConsumerFetch):
                 self.session.due[wanted] = False  # the next position may need the leader
             else:
                 self._at_follower.pop(wanted, None)
-            return super().look_at(wanted)
+            slow_read = super().look_at(wanted)
+            if slow_read is None or routing.node_id not in self._ahead or wanted.partition is None:
+                return slow_read
+            self.session.due[wanted] = False
+            self.tell_state(wanted, wanted.partition)
+            return None
         if remote is not None:
             remote.move()
         else:
@@ -229,6 +286,10 @@ class AnyNodeFetch(ConsumerFetch):
         prompt_since = -inf
         is_loading = False
         for leader in sessions.leaders.values():
+            if leader.is_behind and leader.node in self._ahead:
+                continue
+            if leader.is_served and leader.is_behind and not leader.asked_for_piece and self._allowance(sessions) > 0:
+                leader.is_served = False  # a piece replaces the rows, because the initial window is no whole turn
             if leader.is_served and not is_enough and self._refill is None:
                 pause = 0.0 if self._has_grown else _REFILL_SECONDS
                 self._refill = asyncio.get_running_loop().call_later(pause, self._ask_for_more)
@@ -241,14 +302,16 @@ class AnyNodeFetch(ConsumerFetch):
             is_loading = is_loading or leader.is_loading
         if prompt_since == -inf and not is_loading:
             return None
-        seconds = self._seconds_to_gather(prompt_since, is_loading)
+        seconds = self._seconds_to_gather(sessions, prompt_since, is_loading)
         return partial(self._gather, due, seconds) if seconds > 0 else None
 
-    def _seconds_to_gather(self, prompt_since: float, is_loading: bool) -> float:
+    def _seconds_to_gather(self, sessions: LeaderSessions, prompt_since: float, is_loading: bool) -> float:
         """Returns the time for which the response waits for answers that are on their way."""
         if self.size and is_loading and self.node.memory.exhausted:
             self.is_urgent = True  # the piece may wait for the memory of this response
             return 0.0
+        if is_loading and (allowance := self._allowance(sessions)) > 0:
+            return allowance
         if (self.size or self.is_urgent) and (self.session.is_kept or not is_loading):
             return prompt_since + _GATHER_SECONDS - asyncio.get_running_loop().time()
         left: float = self.session.latest_fetch.at + MEMORY_SECONDS - self.node.clock.monotonic()
@@ -281,7 +344,17 @@ class AnyNodeFetch(ConsumerFetch):
         session = self.session
         if self._refill is not None:
             self._refill.cancel()
+        sessions = self._sessions()
+        if sessions is not None and (behind := sessions.behind()):
+            sessions.turns.note_wait(max(self.node.clock.monotonic() - self._waits_since, 0.0))
+            self._count_turns(sessions, behind)
         for wanted in self._relayed:  # at the end of the line, so that the others get their turn
             session.due.pop(wanted, None)
             session.due[wanted] = False
         return super()._respond()
+
+
+def _mean_turns(sizes: dict[Wanted, int]) -> float:
+    """Returns the part of their limit that partitions have got. A larger batch is one turn, too."""
+    turns = [min(size / max(wanted.place.partition_max_bytes, 1), 1.0) for wanted, size in sizes.items()]
+    return sum(turns) / len(turns) if turns else 0.0

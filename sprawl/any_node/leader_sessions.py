@@ -14,6 +14,7 @@ from functools import partial
 from math import inf
 from typing import Any, Final
 
+from sprawl.any_node.fetch_turns import FetchTurns
 from sprawl.any_node.pieces import FIRST_PIECE, PieceReservation, PieceWindows, next_piece
 from sprawl.any_node.relay import NodeRelays
 from sprawl.handlers.forwarder import Forwarder
@@ -39,7 +40,8 @@ _TIMEOUT_MARGIN: Final = 3.0
 _AWAY_SECONDS: Final = 1.0
 """Time without a request of the consumer after which its sessions end, so that no old answers are held."""
 _BUSY_SECONDS: Final = 10.0
-"""The same for a consumer with a backlog, which needs time for its records. It holds while memory is plentiful."""
+"""The same for a consumer with a backlog, which needs time for its records. It holds while memory is plentiful.
+Such a consumer then loses its held answers, but keeps its turns for as long as it is connected."""
 _PIECE_TIMEOUT: Final = 30.0
 _SESSIONS_SINCE: Final = 7
 _LARGEST_EPOCH: Final = 2**31 - 1
@@ -141,6 +143,8 @@ class LeaderSession:
         """True if the next request is for a piece."""
         self.is_loading = False
         """True while a piece waits for memory, or is on its way."""
+        self.asked_for_piece = False
+        """True if the latest request was for a piece."""
         self.memory = AnswerRecords(relays.windows.memory)
         """Counts the held answer."""
         self._piece = FIRST_PIECE
@@ -161,6 +165,7 @@ class LeaderSession:
         """Sends a request, unless the one under way will do."""
         if self.is_asking and not (self._may_be_replaced and (self.needs_prompt or bool(self.moved))):
             return
+        self.asked_for_piece = self.is_behind
         if self.is_behind:
             self.is_asking = self.is_loading = True
             self._may_be_replaced = False
@@ -292,11 +297,22 @@ class LeaderSession:
         self.is_served = True
         self.partitions[remote.key] = self.partitions.pop(remote.key)
 
+    def suspend(self, context: RequestContext) -> None:
+        """Forgets what the leader has told. Keeps the order of the partitions, and the size of pieces."""
+        for remote in self.partitions.values():
+            remote.move()
+            remote.high_watermark = UNTOLD
+            remote.wanted.session.due[remote.wanted] = False
+        self._end_at_leader(context)
+
     def close(self, context: RequestContext) -> None:
         self._is_closed = True
         self.memory.clear()
         self.partitions.clear()
         self.moved.clear()
+        self._end_at_leader(context)
+
+    def _end_at_leader(self, context: RequestContext) -> None:
         self.forgotten.clear()
         if self._id != NO_SESSION and self._relays.news.is_open(self.node, context):
             ending = FetchRequest(session_id=self._id, session_epoch=FINAL_EPOCH)
@@ -314,6 +330,8 @@ class LeaderSessions:
         self.leaders: dict[int, LeaderSession] = {}
         self.context = context
         """The circumstances of the consumer's latest request."""
+        self.turns = FetchTurns()
+        self.is_suspended = False
         self._session = session
         self._forwarder = forwarder
         self._relays = relays
@@ -354,14 +372,24 @@ class LeaderSessions:
                 if node != remote.leader.node:
                     make_due(wanted)
 
+    def behind(self) -> list[int]:
+        """Returns the leaders at which the consumer has a backlog."""
+        return [leader.node for leader in self.leaders.values() if leader.is_behind and leader.partitions]
+
     def _close_if_away(self) -> None:
         is_connected = not (self.context.connection or self.context).is_closed
         has_backlog = is_connected and any(leader.is_behind for leader in self.leaders.values())
         seconds = _BUSY_SECONDS if has_backlog and not self._relays.windows.memory.short else _AWAY_SECONDS
-        if self._session.is_answering or self._forwarder.clock.monotonic() - self._session.answered_at < seconds:
-            self._timer = asyncio.get_running_loop().call_later(_AWAY_SECONDS, self._close_if_away)
-        else:
-            self.close()
+        if not self._session.is_answering and self._forwarder.clock.monotonic() - self._session.answered_at >= seconds:
+            if not has_backlog:
+                self.close()
+                return
+            if not self.is_suspended:
+                self.is_suspended = not any(leader.is_asking for leader in self.leaders.values())
+                for leader in self.leaders.values():
+                    if not leader.is_asking:
+                        leader.suspend(self.context)
+        self._timer = asyncio.get_running_loop().call_later(_AWAY_SECONDS, self._close_if_away)
 
     def close(self) -> None:
         """Ends all sessions. The consumer's next request begins new ones."""

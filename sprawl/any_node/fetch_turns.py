@@ -1,0 +1,47 @@
+"""Gives the partitions of a consumer with a backlog equal turns, whichever node has them (deficit round robin).
+
+With direct routing, each partition sends its `partition_max_bytes` in turn. Here, this node's own records are always at
+hand, while other leaders send limited pieces. So a response waits for the pieces, and a node that is ahead sits out.
+
+A consumer waits for this only as long as it has paused itself. So a slow or silent leader does not hold up a fast
+consumer. Pure: no I/O, no clock.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+_FIRST_ALLOWANCE: Final = 1.0
+"""Seconds. librdkafka fills its queue before it pauses for the first time."""
+_MOST_ALLOWANCE: Final = 2.0
+_FAIR_LEAD: Final = 0.5
+_MOST_LEAD: Final = 2.0
+
+
+class FetchTurns:
+    def __init__(self) -> None:
+        self.allowance = _FIRST_ALLOWANCE
+        """Seconds for which responses may still wait for the turn of other leaders."""
+        self._leads: dict[int, float] = {}
+        """Turns that the partitions of each node have had more than those of the last leader with a backlog."""
+
+    def note_pause(self, seconds: float) -> None:
+        self.allowance = min(self.allowance + seconds, _MOST_ALLOWANCE)
+
+    def note_wait(self, seconds: float) -> None:
+        self.allowance = max(self.allowance - seconds, 0.0)
+
+    def note_served(self, turns: dict[int, float], behind: list[int]) -> None:
+        """`turns` has the mean for each node's partitions with a backlog. `behind` are the leaders with a backlog."""
+        for node, served in turns.items():
+            self._leads[node] = self._leads.get(node, 0.0) + served
+        least = self._least(behind)
+        self._leads = {node: min(lead - least, _MOST_LEAD) for node, lead in self._leads.items() if lead > least}
+
+    def ahead_of(self, behind: list[int]) -> list[int]:
+        """Returns the nodes that must sit out."""
+        least = self._least(behind)
+        return [node for node, lead in self._leads.items() if lead - least > _FAIR_LEAD]
+
+    def _least(self, nodes: list[int]) -> float:
+        return min(self._leads.get(node, 0.0) for node in nodes)
