@@ -27,6 +27,9 @@ nav:
       - how-to/three-nodes.md
       - how-to/tls-and-users.md
       - how-to/load-balancer.md
+      - how-to/leaked-credential.md
+      - how-to/new-authority.md
+      - how-to/new-addresses.md
       - how-to/topics-in-git.md
       - how-to/cloud-tier.md
       - how-to/work-queue.md

@@ -6,7 +6,8 @@ from __future__ import annotations
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import pairwise
 from types import TracebackType
 from typing import Self
 
@@ -19,7 +20,10 @@ from tools.harness.waiting import Deadline, until
 class Load:
     """A context manager: inside it is under way; leaving sends the rest and waits for every answer."""
 
-    def __init__(self, address: str, topic: str, partitions: int, *, pause: float = 0.01) -> None:
+    def __init__(
+        self, address: str, topic: str, partitions: int, *, pause: float = 0.01, login: Mapping[str, str] = {}
+    ) -> None:
+        self._login = login
         self.topic = topic
         self.partitions = partitions
         self.acknowledged: dict[int, list[int]] = defaultdict(list)
@@ -59,9 +63,13 @@ class Load:
         """Returns the time of the first answer for a partition after a moment."""
         return next(each for each in self._moments[partition] if each > moment)
 
+    def longest_wait(self) -> float:
+        """Returns the longest time between two answers of a partition."""
+        return max(later - earlier for moments in self._moments.values() for earlier, later in pairwise(moments))
+
     def check(self, witness: Witness | None = None) -> int:
         """Read everything and compare; returns how many records there are."""
-        whole = read(self._address, self.topic, range(self.partitions))
+        whole = read(self._address, self.topic, range(self.partitions), login=self._login)
         for partition, records in whole.items():
             sent, found = self.acknowledged[partition], list(records.values())
             assert sent == sorted(sent), f"partition {partition}: acknowledged out of order"
@@ -76,6 +84,7 @@ class Load:
     def _run(self) -> None:
         producer = Producer({
             "bootstrap.servers": self._address,
+            **self._login,
             "enable.idempotence": True,
             "linger.ms": 0,
             "message.timeout.ms": 120_000,
@@ -138,9 +147,11 @@ class Witness:
                     self._contradictions.append(f"{partition}, offset {offset}: {before}, then {value}")
 
 
-def read(address: str, topic: str, partitions: Iterable[int], seconds: float = 90) -> dict[int, dict[int, int]]:
+def read(
+    address: str, topic: str, partitions: Iterable[int], seconds: float = 90, login: Mapping[str, str] = {}
+) -> dict[int, dict[int, int]]:
     """Returns all records up to the present high watermark, by partition and offset."""
-    consumer = Consumer({"bootstrap.servers": address, "group.id": "reading", "enable.auto.commit": False})
+    consumer = Consumer({"bootstrap.servers": address, "group.id": "reading", "enable.auto.commit": False, **login})
     deadline = Deadline(seconds)
     try:
         ends = {each: _end(consumer, TopicPartition(topic, each), deadline) for each in partitions}

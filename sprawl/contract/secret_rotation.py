@@ -26,3 +26,5 @@ class SecretRotation(Struct):
 
 
 NODE_SECRETS: Final = NodeCall[NoQuery, NodeSecrets]("node-secrets", lane="secrets")
+SESSION_VOUCHERS: Final = NodeCall[NoQuery, list[str]]("session-vouchers", lane="secrets")
+"""Proves the signing secret for each connection with the node that asks."""

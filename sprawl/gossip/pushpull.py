@@ -47,6 +47,7 @@ from sprawl.security.peers import (
     PeerIdentity,
     PeerRefused,
     PeerServerHandshake,
+    PeerSession,
 )
 from sprawl.wire.client import ClientError, KafkaClient
 from sprawl_protocol.errors import ProtocolError
@@ -306,11 +307,10 @@ class IncomingPushPull:
         self._welcome = welcome
         self._merged = merged
         self._handshake = PeerServerHandshake(mine.identity, mine.secrets, mine.token_bytes(NONCE_BYTES))
-        self.secret = self._handshake.secret
         self._frames: tuple[bytes, bytes] = b"", b""
         self._cipher: ChaCha20Poly1305 | None = None
-        self.client: PeerIdentity | None = None
-        """Identity that the client has proved."""
+        self.session: PeerSession | None = None
+        """Present once the client has proved its identity."""
         self._over = False
         """True if no more frames are answered."""
 
@@ -339,8 +339,8 @@ class IncomingPushPull:
     def _proved(self, proof: bytes) -> bytes:
         client = self._handshake.accept(proof)
         self._welcome(client)
-        self.client = client
-        self._cipher = _cipher(self._mine, self.secret, *self._frames, proof)
+        self.session = self._handshake.session(client)
+        self._cipher = _cipher(self._mine, self._handshake.secret, *self._frames, proof)
         return b""
 
     def _exchanged(self, sealed: bytes, cipher: ChaCha20Poly1305) -> bytes:

@@ -156,7 +156,8 @@ class LoginHandlers(ApiHandlers):
             return refusal
         if reply.over or connection.peer is None:  # gossip goes on after its proof
             self._count(context.listener, login.mechanism, "accepted")
-        connection.peer = reply.client.peer
+        session = reply.client.peer_session
+        connection.peer = None if session is None else session.peer
         connection.principal = reply.client.principal
         return SaslAuthenticateResponse(
             error_message=None, auth_bytes=reply.message, session_lifetime_ms=lifetime_ms or 0

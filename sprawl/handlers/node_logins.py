@@ -21,6 +21,7 @@ from sprawl.security.peers import (
     PeerIdentity,
     PeerRefused,
     PeerServerHandshake,
+    PeerSession,
 )
 from sprawl.wire.dispatch import RequestContext
 from sprawl.wire.given_up import GIVEN_UP, GivenUpNodes, PeerGivenUp
@@ -29,7 +30,7 @@ from sprawl.wire.node_encryption import NodeEncryption
 if TYPE_CHECKING:
     from sprawl.gossip.pushpull import IncomingPushPull
 
-Admit = Callable[[PeerIdentity, bytes], Awaitable[AuthenticatedClient]]
+Admit = Callable[[PeerSession], Awaitable[AuthenticatedClient]]
 
 
 class NodeLogins:
@@ -77,16 +78,18 @@ class NodeLogins:
             return GossipExchange(push_pull, self._admit)
         return None
 
-    async def _admit(self, peer: PeerIdentity, secret: bytes) -> AuthenticatedClient:
+    async def _admit(self, session: PeerSession) -> AuthenticatedClient:
         """Raises `LoginRefused` for a node that the cluster has given up."""
         if self._given_up is not None:
             await self._given_up.known.wait()
             try:
-                self._given_up.check_client(peer)
+                self._given_up.check_client(session.peer)
             except PeerGivenUp as refused:
                 raise LoginRefused(str(refused), GIVEN_UP, self._given_up.history()) from refused
         return AuthenticatedClient(
-            Principal("Node", str(peer.node_id)), peer, is_revoked=lambda: secret not in self._secrets.accepted
+            Principal("Node", str(session.peer.node_id)),
+            session,
+            is_revoked=lambda: session.secret not in self._secrets.accepted,
         )
 
     async def _encrypted(self, connection: RequestContext) -> bytes:
@@ -115,7 +118,7 @@ class PeerExchange:
         try:
             if not self._handshake.begun:
                 return SaslReply(self._handshake.challenge(message))
-            client = await self._admit(self._handshake.accept(message), self._handshake.secret)
+            client = await self._admit(self._handshake.session(self._handshake.accept(message)))
             return SaslReply(self._history(), client)
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
@@ -132,7 +135,5 @@ class GossipExchange:
             answer = self._push_pull.reply(message)
         except PeerRefused as refused:
             raise LoginRefused(str(refused)) from refused
-        client = self._push_pull.client
-        return SaslReply(
-            answer, None if client is None else await self._admit(client, self._push_pull.secret), over=False
-        )
+        session = self._push_pull.session
+        return SaslReply(answer, None if session is None else await self._admit(session), over=False)

@@ -22,6 +22,7 @@ from sprawl.metadata.voters import LISTENER as PEER_LISTENER
 from sprawl.metadata.voters import Address
 from sprawl.reporting.client_harm import ClientHarm
 from sprawl.runtime import Runtime
+from sprawl.security.peers import PeerSession
 from sprawl.wire.admission import Admission, AdmissionRules, ConnectionLimits, Unlimited
 from sprawl.wire.dispatch import Dispatcher, Throttle
 from sprawl.wire.listener import KafkaListener
@@ -116,6 +117,9 @@ class Listeners:
         self._dispatcher.throttle_clients(throttle)
         for listener in self._listeners:
             listener.end_throttling()
+
+    def peer_sessions(self) -> list[PeerSession]:
+        return self._listeners[0].peer_sessions()
 
     async def end_revoked_sessions(self) -> None:
         """Call this when a credential may have been withdrawn."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import secrets_in
 from sprawl.contract.calls import NoQuery
-from sprawl.contract.secret_rotation import NODE_SECRETS, NodeSecrets, SecretRotation
+from sprawl.contract.secret_rotation import NODE_SECRETS, SESSION_VOUCHERS, NodeSecrets, SecretRotation
 from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.metadata.link_settings import stored_link
 from sprawl.metadata.notes import Notes
@@ -22,8 +22,10 @@ from sprawl.metadata.records import MetadataRecord
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.runtime.pauses import set_within
+from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.security.cluster_secrets import fingerprint
+from sprawl.security.peers import PeerSession
 from sprawl_protocol.errors import ApiError
 
 if TYPE_CHECKING:
@@ -50,6 +52,7 @@ class SecretFeature(NodeFeature):
         self.problem = ""
         """Reason why the file cannot be used; empty if it can."""
         metadata.calls.serve(NODE_SECRETS, self._describe)
+        metadata.calls.serve(SESSION_VOUCHERS, self._vouch)
 
     async def start(self) -> None:
         self._has_joined = True
@@ -113,7 +116,7 @@ class SecretFeature(NodeFeature):
         signing, accepted = secrets.signing, secrets.accepted
         if not self._has_joined:
             secrets.begin_anew()
-        elif active_answered:
+        elif active_answered and secrets.accepted != secrets.in_file and await self._renew_sessions(others):
             secrets.forget_unused({*self._sealing_links(), *(other.signing for other in others)})
         secrets.choose_signing(others, all_answered=active_answered and not silent, active_answered=active_answered)
         if secrets.signing != signing:
@@ -122,6 +125,22 @@ class SecretFeature(NodeFeature):
             log.info("cluster secret: %s no longer counts on this node", " and ".join(forgotten))
             node.peers.end_revoked()
             await node.listeners.end_revoked_sessions()
+
+    async def _renew_sessions(self, others: list[NodeSecrets]) -> bool:
+        """Returns True if all these nodes have vouched for their connections."""
+        answers = await self._metadata.calls.ask(SESSION_VOUCHERS, NoQuery(), nodes=[other.node for other in others])
+        vouchers = set(answers.rows())
+        async for session in in_turns(self._sessions()):
+            session.renew(self._secrets.signing, vouchers)
+        return not answers.silent
+
+    async def _vouch(self, asker: Requester, _: NoQuery) -> list[str]:
+        check_access(self._metadata.authorizer, asker, Operation.CLUSTER_ACTION, CLUSTER)
+        shared = [session for session in self._sessions() if str(session.peer.node_id) == asker.principal.name]
+        return [session.voucher(self._secrets.signing) async for session in in_turns(shared)]
+
+    def _sessions(self) -> list[PeerSession]:
+        return [*self._node.peers.sessions(), *self._node.listeners.peer_sessions()]
 
     def _records(self, image: MetadataImage) -> list[MetadataRecord]:
         """Seals the passwords of links with the signing secret, and notes the time."""

@@ -17,7 +17,7 @@ from typing import Final, Protocol
 
 from sprawl.runtime.pauses import pause_after
 from sprawl.security.access import Principal
-from sprawl.security.peers import PeerIdentity
+from sprawl.security.peers import PeerSession
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import ApiVersionsRequest
@@ -47,8 +47,8 @@ class MechanismNotReady(Exception):
 @dataclass(frozen=True, slots=True)
 class AuthenticatedClient:
     principal: Principal
-    peer: PeerIdentity | None = None
-    """The node, if the client is one."""
+    peer_session: PeerSession | None = None
+    """Present if the client is a node."""
     expires_ms: int | None = None
     """End of the credential by the wall clock; None if it does not expire."""
     is_revoked: Callable[[], bool] = field(default=lambda: False, compare=False)

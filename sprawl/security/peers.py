@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
@@ -43,6 +44,7 @@ COULD_ENCRYPT: Final = b"tls?none"
 """The end of a client's nonce, if the client would have encrypted the connection."""
 _CLIENT: Final = b"sprawl peer handshake, client"
 _SERVER: Final = b"sprawl peer handshake, server"
+_AGAIN: Final = b", again"
 _KEY: Final = b"sprawl peer handshake, key"
 
 
@@ -66,6 +68,28 @@ class PeerIdentity:
 
 STRANGER: Final = PeerIdentity(2**31 - 1, "", "")
 """The identity of a process that has the secret, but is no node of the cluster."""
+
+
+class PeerSession:
+    """One end of a connection whose handshake has succeeded. It counts as long as its secret does.
+
+    Before a node forgets a secret, the other ends vouch for their connections with the new one. To close all these
+    connections at once would fail forwarded requests, and could cost a busy cluster its controller.
+    """
+
+    def __init__(self, peer: PeerIdentity, secret: bytes, transcript: bytes, *, is_client: bool) -> None:
+        self.peer = peer
+        self.secret = secret
+        self._transcript = transcript
+        self._own_label, self._peer_label = (_CLIENT, _SERVER) if is_client else (_SERVER, _CLIENT)
+
+    def voucher(self, secret: bytes) -> str:
+        return _proof(_key(secret), self._own_label + _AGAIN, self._transcript).hex()
+
+    def renew(self, secret: bytes, vouchers: Container[str]) -> None:
+        """Goes on with this secret if the other end has vouched with it."""
+        if _proof(_key(secret), self._peer_label + _AGAIN, self._transcript).hex() in vouchers:
+            self.secret = secret
 
 
 class _Hello(Struct, versions="0", flexible="none"):
@@ -99,6 +123,7 @@ class PeerClientHandshake:
         self._certificate_hash = certificate_hash
         self._server: PeerIdentity | None = None
         self._server_proved = False
+        self._transcript = b""
 
     def hello(self) -> bytes:
         me = self._me
@@ -116,6 +141,7 @@ class PeerClientHandshake:
         server = PeerIdentity(parsed.node_id, parsed.directory_id, parsed.cluster_id)
         transcript = _transcript(self._me, self._nonce, server, bytes(parsed.nonce), self._certificate_hash)
         self._server = server
+        self._transcript = transcript
         for secret in self._secrets.accepted:
             if _proved(_key(secret), _SERVER, transcript, parsed.proof):
                 self.secret = secret
@@ -132,6 +158,10 @@ class PeerClientHandshake:
             )
         _check(self._me, server)
         return server
+
+    def session(self) -> PeerSession:
+        """Raises `PeerRefused`."""
+        return PeerSession(self.server(), self.secret, self._transcript, is_client=True)
 
 
 class PeerServerHandshake:
@@ -188,6 +218,10 @@ class PeerServerHandshake:
             )
         _check(self._me, client)
         return client
+
+    def session(self, client: PeerIdentity) -> PeerSession:
+        """`client` is the result of `accept`."""
+        return PeerSession(client, self.secret, self._transcript, is_client=False)
 
 
 def _check(me: PeerIdentity, other: PeerIdentity) -> None:

@@ -359,8 +359,7 @@ class Connection(asyncio.BufferedProtocol):
     def end_if_revoked(self) -> None:
         client = None if self.context.login is None else self.context.login.client
         if client is not None and not self._draining and client.is_revoked():
-            if not self.is_node:
-                self._complain(f"has lost its login as {client.principal}")
+            self._complain(f"has lost its login as {client.principal}")
             self.drain()
             asyncio.get_running_loop().call_later(_REVOKED_SECONDS, self.abort)
 

@@ -21,6 +21,7 @@ from sprawl.runtime.interface import AcceptedSocket, ProtocolFactory
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, restarting
 from sprawl.runtime.turns import in_turns
+from sprawl.security.peers import PeerSession
 from sprawl.wire.admission import Admission, ConnectionLimits
 from sprawl.wire.connection import Connection
 from sprawl.wire.dispatch import Dispatcher
@@ -120,6 +121,10 @@ class KafkaListener:
         """Call this when a quota has changed. Clients that still use too much are throttled again."""
         for connection in list(self._connections):
             connection.end_throttling()
+
+    def peer_sessions(self) -> list[PeerSession]:
+        logins = (connection.context.login for connection in self._connections if connection.is_node)
+        return [login.client.peer_session for login in logins if login and login.client and login.client.peer_session]
 
     async def end_revoked_sessions(self) -> None:
         async for connection in in_turns(list(self._connections)):

@@ -13,7 +13,7 @@ import asyncio
 import hashlib
 import ssl
 from collections.abc import Awaitable, Callable, Container
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Final, TypeVar
 
 from sprawl.config import listeners
@@ -27,6 +27,7 @@ from sprawl.security.peers import (
     PeerClientHandshake,
     PeerIdentity,
     PeerRefused,
+    PeerSession,
 )
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, NotListeningError, TimedOutError
 from sprawl.wire.given_up import GIVEN_UP, GivenUpNodes
@@ -47,7 +48,6 @@ COOL_DOWN: Final = 0.05
 """Seconds after a failed attempt in which no other is made."""
 REFUSED_COOL_DOWN: Final = 1.0
 """The same, where the nodes do not belong together: that takes a person to mend."""
-_RETIRE_SECONDS: Final = 3.0
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _LONGEST_REASON: Final = 300
@@ -60,9 +60,7 @@ class PeerRefusedError(NotConnectedError):
 @dataclass(frozen=True, slots=True)
 class _PeerConnection:
     client: KafkaClient
-    peer: PeerIdentity
-    secret: bytes = field(repr=False)
-    """The secret that both ends have proved."""
+    session: PeerSession
 
 
 class PeerConnections:
@@ -122,7 +120,7 @@ class PeerConnections:
     async def identity_at(self, host: str, port: int) -> PeerIdentity:
         """Returns the proven identity of the node at an address, with its cluster's id. Raises `ClientError`."""
         address = host, port
-        return (await self._lane(address, "").connected(address)).peer
+        return (await self._lane(address, "").connected(address)).session.peer
 
     async def tls_to(self, host: str, port: int) -> ssl.SSLContext | None:
         """Returns None if the listener there speaks plain text at first."""
@@ -137,10 +135,14 @@ class PeerConnections:
             if to == node_id and name not in but:
                 lane.cut()
 
+    def sessions(self) -> list[PeerSession]:
+        return [session for lane in self._lanes.values() if (session := lane.session)]
+
     def end_revoked(self) -> None:
-        """Replaces the connections whose secret no longer counts."""
+        """Cuts the connections whose secret no longer counts."""
         for lane in self._lanes.values():
-            lane.retire_unless(self._secrets.accepted)
+            if lane.session is not None and lane.session.secret not in self._secrets.accepted:
+                lane.cut()
 
     def drop_lane(self, name: str) -> None:
         """Cut a lane to all nodes, and forget it: whom it was for is gone."""
@@ -230,7 +232,7 @@ class PeerConnections:
             raise PeerRefused(_readable(verdict.error_message))
         if node_id is not None and peer.node_id != node_id:
             raise PeerRefused(f"this address belongs to {peer}, not to node {node_id}")
-        return _PeerConnection(client, peer, handshake.secret)
+        return _PeerConnection(client, handshake.session())
 
     async def _encrypted(self, client: KafkaClient, host: str) -> bool:
         """Returns True if the peer handshake can begin inside TLS. Older nodes lack that. Raises `ClientError`."""
@@ -295,10 +297,10 @@ class _Lane:
                 raise self._failed() or NotConnectedError(f"{_name(address)}: connection lost")
             return found
 
-    def retire_unless(self, accepted: Container[bytes]) -> None:
-        """Cuts a connection with another secret. It does so a little later, when a true peer has closed it in order."""
-        if self._connection is not None and self._connection.secret not in accepted:
-            asyncio.get_running_loop().call_later(_RETIRE_SECONDS, self._connection.client.abort)
+    @property
+    def session(self) -> PeerSession | None:
+        connection = self._connection
+        return connection.session if connection is not None and connection.client.connected else None
 
     def cut(self) -> None:
         if self._attempt is not None:

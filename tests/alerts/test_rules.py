@@ -99,7 +99,7 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
             {"limiting_authorities()": {}, "certificates()": {"A": 3 * DAY, "B": 60 * DAY, "C": -DAY}},
             {"A": 3, "C": -1},
         ),
-        ("SecretChangeUnfinished", {"services.secret": SimpleNamespace(problem="", is_rotating=True)}, {"": 1}),
+        ("SecretChangeUnfinished", {"services.secret": SimpleNamespace(problem="", is_rotating=True)}, {"node": 1}),
         ("CertificateRefused", {"refused_certificates()": {"OUT": "it has expired"}}, {"OUT": 1}),
         ("ConnectionsFull", {"services.listeners.admission.full": "new clients wait"}, {"node": 1}),
         ("ClientThrottled", {"quotas.throttled": {"quota of shop": 9.0}}, {"quota of shop": 9}),

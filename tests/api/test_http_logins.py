@@ -142,7 +142,7 @@ async def test_all_nodes_accept_a_session_and_keep_it_alive(monkeypatch: pytest.
     )
     headers = {"cookie": (await first.open_session("ann", "secret", {}, "127.0.0.1")).partition(";")[0]}
     assert await node().identify(HttpRequest("GET", "/v1/x", headers=headers)) == Principal("User", "ann")
-    for other in (node(secrets=ClusterSecrets(b"of another cluster")), node(password="changed")):
+    for other in (node(secret=b"of another cluster"), node(password="changed")):
         with pytest.raises(Problem):
             await other.identify(HttpRequest("GET", "/v1/x", headers=headers))
     assert node().renewal(headers) == ""
@@ -216,7 +216,7 @@ async def test_a_bearer_token_is_valid_on_all_nodes_until_the_password_changes()
     for wrong in (of_another, name, f"{name}.", f"{token}x", "\xff", ""):
         with pytest.raises(Problem, match="this token is not valid"):
             await node().identify(bearer(wrong))
-    for other in (node(secrets=ClusterSecrets(b"of another cluster")), node(password="changed")):
+    for other in (node(secret=b"of another cluster"), node(password="changed")):
         with pytest.raises(Problem, match="this token is not valid"):
             await other.identify(bearer(token))
     with pytest.raises(Problem, match="needs the name and password"):

@@ -33,6 +33,8 @@ NOT_RUN = {
 ELSEWHERE = {
     "docs/testing.md": "tests/testing/test_plugin.py runs this page",
     "docs/how-to/pause-a-group.md": "takes running consumers: compat_tests/programs/test_pauses.py",
+    "docs/how-to/leaked-credential.md": "compat_tests/cluster/test_rotations.py runs this page",
+    "docs/how-to/new-authority.md": "compat_tests/cluster/test_rotations.py runs this page",
 }
 """Whole pages."""
 
@@ -78,6 +80,9 @@ NOT_IN_TURN = {
     "docs/how-to/compose.md": "takes containers",
     "docs/how-to/from-kafka.md": "takes another Kafka cluster",
     "docs/how-to/load-balancer.md": "sets up other machines",
+    "docs/how-to/leaked-credential.md": "takes three machines with TLS",
+    "docs/how-to/new-addresses.md": "takes three machines with TLS",
+    "docs/how-to/new-authority.md": "takes three machines with TLS",
     "docs/how-to/scale-consumers.md": "takes Kubernetes with KEDA",
     "docs/how-to/three-nodes.md": "sets up other machines",
 }

@@ -37,7 +37,7 @@ listeners:
   # - {name: outside, port: 9094, host: kafka.example.com}
 
 # Kubernetes secret with the cluster's secret under the key `secret`: `head -c 32 /dev/urandom | base64`. Empty: the first
-# pod creates it. For this, the pods may create secrets in their namespace.
+# pod creates it. For this, the pods may create secrets in their namespace. To rotate it: docs/how-to/leaked-credential.md.
 existingSecret: ""
 
 # Certificate for clients and for the HTTP API: a secret with tls.key and tls.crt, for example from cert-manager. The

@@ -1,0 +1,186 @@
+"""Credentials, the authority and the addresses of three nodes with TLS and logins change under load.
+
+The commands come from the manual. `-s` shows the longest wait of the producer.
+"""
+
+import base64
+import json
+import os
+import re
+import subprocess
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from confluent_kafka import KafkaError, Producer
+
+from compat_tests.cluster.load import Load
+from tools.certificates import Authority
+from tools.harness.ports import leased_port
+from tools.harness.sprawl_server import SPRAWL, SprawlServer
+from tools.harness.waiting import until
+
+pytestmark = pytest.mark.long
+
+OLD, NEW = Authority("Old CA"), Authority("New CA")
+SECRET = base64.b64encode(bytes(range(32))).decode()
+
+
+def blocks_of(page):
+    return re.findall(r"```sh\n(.*?)```", (Path(__file__).parents[2] / "docs/how-to" / page).read_text(), re.DOTALL)
+
+
+class SecuredNode(SprawlServer):
+    def __init__(self, directory, seeds):
+        directory.mkdir()
+        OLD.file(directory / "ca.crt")
+        NEW.file(directory / "new-ca.crt")
+        NEW.sign("node", "127.0.0.1").pem(directory / "new-node.pem")
+        (directory / "cluster.secret").write_text(f"{SECRET}\n")
+        (directory / "users").write_text("admin:first\nbilling:first\nintern:first\n")
+        settings = {
+            "sprawl.host": directory.name,
+            "sprawl.seeds": ",".join(seed.bootstrap for seed in seeds),
+            "sprawl.cluster.secret.file": directory / "cluster.secret",
+            "sprawl.initial.users.file": directory / "users",
+            "ssl.keystore.location": OLD.sign("node", "127.0.0.1").pem(directory / "node.pem"),
+            "ssl.truststore.location": directory / "ca.crt",
+            "listener.name.sasl_ssl.ssl.client.auth": "requested",  # so that nodes check each other's certificates
+            "sasl.enabled.mechanisms": "SCRAM-SHA-256,SCRAM-SHA-512",
+            "authorizer.class.name": "StandardAuthorizer",
+            "super.users": "User:admin;User:billing;User:intern",
+            "min.insync.replicas": "2",
+        }
+        super().__init__(directory, settings=settings)
+
+    def address_options(self):
+        return ["--listeners", f"SASL_SSL://{self.bootstrap}", "--http", f"127.0.0.1:{self.http_port}"]
+
+
+class SecuredCluster:
+    def __init__(self, directory, ending):
+        self.directory = directory
+        self.nodes = []
+        for name in "abc":
+            self.nodes.append(SecuredNode(directory / name, self.nodes[:1]))
+            ending.callback(self.nodes[-1].kill)
+            self.nodes[-1].start()
+        self.later_ports = [leased_port() for _ in self.nodes]
+        self.bootstrap = ",".join(f"127.0.0.1:{port}" for port in [n.port for n in self.nodes] + self.later_ports)
+        (directory / "both.crt").write_text(OLD.pem + NEW.pem)
+        (directory / "admin.properties").write_text("".join(f"{k}={v}\n" for k, v in self.login("admin").items()))
+        self.run("sprawl-admin topic create orders --partitions 3 --replicas 3")
+
+    def login(self, user, password="first"):
+        return {
+            "security.protocol": "SASL_SSL",
+            "ssl.ca.location": str(self.directory / "both.crt"),
+            "sasl.mechanism": "SCRAM-SHA-256",
+            "sasl.username": user,
+            "sasl.password": password,
+        }
+
+    def run(self, commands, node=None, exit_codes=(0,)):
+        environment = os.environ | {"SPRAWL_BOOTSTRAP": self.nodes[0].bootstrap, "COLUMNS": "500"}
+        tool = f"{SPRAWL}-admin --command-config {self.directory}/admin.properties"
+        script = commands.replace("sprawl-admin", tool)
+        place = (node or self).directory
+        done = subprocess.run(["sh", "-ec", script], cwd=place, env=environment, capture_output=True, text=True)
+        assert done.returncode in exit_codes, done.stdout + done.stderr
+        return done.stdout
+
+
+@pytest.fixture(scope="module")
+def secured(tmp_path_factory):
+    with ExitStack() as ending:
+        yield SecuredCluster(tmp_path_factory.mktemp("rotations"), ending)
+
+
+@pytest.fixture(autouse=True)
+def load(secured, request):
+    secured.run(f"sprawl-admin topic create {request.node.name} --partitions 3 --replicas 3")
+    with Load(secured.bootstrap, request.node.name, 3, pause=0.05, login=secured.login("admin")) as load:
+        load.flows()
+        yield load
+        load.flows()
+    load.check()
+    print(f"longest wait: {load.longest_wait():.1f} s")
+
+
+def connected_producer(cluster, user, password="first"):
+    """Returns a function that writes, and returns True once a node has refused the login."""
+    errors, answers = [], []
+    producer = Producer(
+        {"bootstrap.servers": cluster.bootstrap, "error_cb": errors.append, **cluster.login(user, password)}
+    )
+    producer.produce("orders", b"", partition=0, on_delivery=lambda error, _: answers.append(error))
+    producer.flush(60)
+    assert answers == [None]
+
+    def is_refused():
+        producer.produce("orders", b"", partition=0)
+        producer.poll(0.1)
+        return any(error.code() == KafkaError._AUTHENTICATION for error in errors)
+
+    return is_refused
+
+
+def test_revoked_users_lose_their_open_connections(secured):
+    alter, delete, deny, *_ = blocks_of("leaked-credential.md")
+    for user, commands in (("billing", alter), ("intern", delete)):
+        is_refused = connected_producer(secured, user)
+        secured.run(commands)
+        until(f"a refusal of {user}", is_refused)
+    connected_producer(secured, "billing", (secured.directory / "billing.password").read_text().strip())
+    secured.run(deny)
+    assert len(json.loads(secured.run("sprawl-admin acl list --principal User:CN=shop -o json"))) == 4
+
+
+def test_the_secret_changes_as_the_doctor_says(secured):
+    *_, create, add, doctor, remove = blocks_of("leaked-credential.md")
+
+    def until_doctor_says(words):
+        until(words, lambda: words in secured.run(doctor, exit_codes=(0, 7)), pause=2)
+
+    secured.run(f"{create} tee a/new.secret b/new.secret c/new.secret < new.secret")
+    first, *others = secured.nodes
+    secured.run(add, first)
+    until_doctor_says(f"add the same secret to {others[0].directory}")
+    for node in others:
+        secured.run(add, node)
+    until_doctor_says("remove the old secret")
+    for node in secured.nodes:
+        secured.run(remove, node)
+    until_doctor_says("the old secret no longer counts")
+    assert not any("has lost its login as Node" in node.said() for node in secured.nodes)
+
+
+def test_the_authority_changes_although_one_node_is_ahead(secured):
+    trust_both, renew, drop_old = blocks_of("new-authority.md")
+    hasty, *others = secured.nodes
+
+    def until_renewals(nodes, count):
+        until("renewals", lambda: all(node.said().count("new certificate or trust store") == count for node in nodes))
+
+    secured.run(trust_both + renew + drop_old, hasty)
+    hasty.until_said("would refuse each other")
+    for node in others:
+        secured.run(trust_both, node)
+    until_renewals(others, 1)
+    until_renewals([hasty], 2)
+    for count, step in enumerate((renew, drop_old), 2):
+        for node in others:
+            secured.run(step, node)
+        until_renewals(others, count)
+    until_renewals([hasty], 3)
+
+
+def test_nodes_move_one_by_one_with_their_old_seeds(secured, load):
+    for node, port in zip(reversed(secured.nodes), secured.later_ports, strict=True):
+        secured.run(f"sprawl-admin cluster doctor --machine {node.directory.name} --wait")
+        node.stop()
+        node.port = port
+        node.start()
+        load.flows()
+    quorum = secured.run("sprawl-admin quorum describe -o json")
+    assert all(node.bootstrap in quorum for node in secured.nodes)
