@@ -52,13 +52,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "the clock of {{ $labels.instance }} differs from those of the other nodes: set it, and let NTP keep it"
+      - alert: SprawlSecretChangeUnfinished
+        expr: >-
+          sprawl_alerts_firing{alertname="SprawlSecretChangeUnfinished"} > 0
+        for: 0s
+        labels: {severity: warning}
+        annotations:
+          summary: "see sprawl-admin alert list"
       - alert: SprawlCertificateExpiring
         expr: >-
           sprawl_certificate_expiry_seconds < 14 * 86400
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in less than two weeks: replace its file"
+          summary: "the certificate of listener {{ $labels.listener }} on {{ $labels.instance }}, or its CA, expires in less than two weeks"
       - alert: SprawlCertificateRefused
         expr: >-
           sprawl_certificate_refused > 0
