@@ -13,9 +13,11 @@ from msgspec import Struct, structs
 
 from sprawl.api.declarations import ApiCall, HttpOperation
 from sprawl.api.front import HttpFront
+from sprawl.api.problems import Problem
 from sprawl.api.service import ApiService
 from sprawl.reporting.http import HttpRequest
 from sprawl.schemas.exact_json import write_json
+from sprawl.security.access import Principal
 from sprawl.wire.client import ClientError, NotConnectedError, TimedOutError
 
 
@@ -147,3 +149,21 @@ async def test_the_status_tells_if_a_silent_node_may_have_acted(problem: ClientE
     service.set_operations([HttpOperation("GET", "/v1/node", "describe", "", ask)])
     page = await HttpFront(service, local=False).answer(HttpRequest("GET", "/v1/node"))
     assert page.status == status
+
+
+async def test_a_long_poll_gives_nothing_to_a_user_that_was_deleted_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    users = [Principal("User", "ann")]
+
+    async def identify(request: HttpRequest) -> Principal:
+        if not users:
+            raise Problem(401, "wrong user name or password")
+        return users[0]
+
+    async def receive(call: ApiCall) -> object:
+        users.clear()
+        return ["record"]
+
+    monkeypatch.setattr("sprawl.api.service._LOGIN_SECONDS", -1)
+    service = ApiService("1", identify=identify)
+    service.set_operations([HttpOperation("GET", "/v1/records", "receive", "", receive)])
+    assert (await HttpFront(service, local=False).answer(HttpRequest("GET", "/v1/records"))).status == 401
