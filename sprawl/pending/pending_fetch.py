@@ -252,6 +252,9 @@ class PendingFetch(Later):
         offset = self.sent_until.get(wanted, wanted.place.fetch_offset)
         gathered = slow.gathered_of(wanted, self.rows.get(wanted))
         room = min(wanted.place.partition_max_bytes - gathered.size, self.max_bytes - self.size, max_bytes)
+        if self.context.has_window and not gathered.size and room < min(self.size, wanted.place.partition_max_bytes):
+            self.max_bytes = self.size  # for the small rest of a piece, the partition would lose a whole turn
+            room = 0
         if offset != until and (room > 0 or not self.size):
             try:
                 read = await slow.read(partition, offset, until, room, self.size)

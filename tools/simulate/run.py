@@ -20,6 +20,7 @@ from tools.simulate.operators.repairs import RepairStory
 from tools.simulate.stories.faults import DisklessStory, FaultsStory, FirewallsStory, LimpingStory, MachinesStory
 from tools.simulate.stories.links import LinkStory, MoveStory
 from tools.simulate.stories.restore import RestoreStory
+from tools.simulate.stories.rotations import AddressesStory, SecretStory
 from tools.simulate.stories.routing import RoutingStory
 from tools.simulate.stories.year import YearStory
 from tools.simulate.story import Story
@@ -60,6 +61,8 @@ STORIES: Final[dict[str, type[Story]]] = {
         LinkStory,
         MoveStory,
         YearStory,
+        SecretStory,
+        AddressesStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

@@ -14,6 +14,7 @@ from sprawl.security.access import Operation
 from sprawl_protocol import messages
 from sprawl_protocol.asking import frame_request
 from sprawl_protocol.errors import ErrorCode
+from tools.simulate.pairs.paused_consumers import BATCH_BYTES, TURN_BATCHES, FetchHabit, PausingConsumer
 from tools.simulate.pairs.stage import ANSWER_BYTES, REQUEST_BYTES, PairedStage, meanwhile, services_of
 from tools.simulate.pairs.users import VERSION, PairedUser, TopicPartition, fetch_request, produce_request
 
@@ -47,6 +48,24 @@ async def backlog(stage: PairedStage, rng: Random) -> None:
             )
     assert stage.notes.seconds["a backlog"][0] < seconds_of_line / 0.8 + 2, "a backlog leaves its line idle"
     stage.notes.facts["records of a backlog"] = [(dict(user.batches), user.errors) for user in consumers]
+
+
+async def pausing_consumers(stage: PairedStage, rng: Random) -> None:
+    """Consumers with a backlog at several leaders pause between their polls, and some pauses are long."""
+    leaders = (
+        [stage.entry] * rng.randint(1, 2) + [stage.far] * rng.randint(1, 4) + [stage.controller] * rng.randint(0, 1)
+    )
+    partitions, turns = await stage.topic(*([leader] for leader in leaders)), 10
+    await stage.fill(partitions, [BATCH_BYTES] * (2 * turns * TURN_BATCHES))
+    long_pauses = rng.choice([[], [12.0] * 3, [60.0]])
+
+    async def consume(habit: FetchHabit) -> None:
+        pauses = long_pauses + [rng.choice([0.01, 0.1, 0.4])] * (turns * len(partitions))
+        rng.shuffle(pauses)
+        consumer = PausingConsumer(await stage.user(), partitions, habit)
+        stage.notes.shares[f"a consumer that fetches for {habit.name}"] = await consumer.consume(pauses)
+
+    await asyncio.gather(*map(consume, FetchHabit))
 
 
 async def bulk_load(stage: PairedStage, rng: Random) -> None:
@@ -194,6 +213,14 @@ async def no_controller(stage: PairedStage, rng: Random) -> None:
     assert not consumer.errors, f"a cluster without a controller refuses a reader: {consumer.errors}"
 
 
-LOADS: Final[tuple[Scene, ...]] = (backlog, bulk_load, slow_readers, odd_requests, quota, named_brokers)
+LOADS: Final[tuple[Scene, ...]] = (
+    backlog,
+    bulk_load,
+    slow_readers,
+    odd_requests,
+    quota,
+    named_brokers,
+    pausing_consumers,
+)
 FAULTS: Final[tuple[Scene, ...]] = (lost_leader, revoked_right, no_controller)
 """Each of these ends its world."""

@@ -44,6 +44,8 @@ class ClientNotes:
     """Records and refusals, which must be equal with both routings."""
     seconds: dict[str, tuple[float, float]] = field(default_factory=dict)
     """Each time, and by how much `any` may exceed twice that of direct routing."""
+    shares: dict[str, list[int]] = field(default_factory=dict)
+    """Batches that a consumer has got of each partition."""
 
 
 def services_of(member: SimulatedMember) -> Services:

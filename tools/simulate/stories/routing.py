@@ -18,7 +18,8 @@ from tools.simulate.story import Story
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.workloads.streams_group import streams_settings
 
-_SCENE_SECONDS: Final = 60.0
+_SCENE_SECONDS: Final = 120.0
+_SHARE_FACTOR: Final = 1.5
 
 
 class RoutingStory(Story):
@@ -70,6 +71,11 @@ class RoutingStory(Story):
         direct, any_node = self.earlier.paired.notes, self.paired.notes
         for name, fact in direct.facts.items():
             assert any_node.facts[name] == fact, f"{name}: {any_node.facts[name]} through any node, {fact} direct"
+        for name, counts in direct.shares.items():
+            pairs = zip(counts, any_node.shares[name], strict=True)
+            assert all(max(pair) <= _SHARE_FACTOR * min(pair) for pair in pairs), (
+                f"{name} gets {any_node.shares[name]} through any node, {counts} direct"
+            )
         for name, (seconds, slack) in direct.seconds.items():
             relayed = any_node.seconds[name][0]
             assert relayed <= 2 * seconds + slack, (
