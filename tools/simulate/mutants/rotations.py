@@ -11,7 +11,7 @@ _SECRETS: Final = "sprawl.security.cluster_secrets:ClusterSecrets"
 _FEATURE: Final = "sprawl.node.secret_feature:SecretFeature"
 _SEARCH: Final = "sprawl.node.peer_addresses:PeerSearch"
 _of_secret = partial(Mutant, story="secret", world={"workloads": (), "nodes": 3})
-_of_addresses = partial(Mutant, story="addresses", world={"workloads": ()})
+_of_addresses = partial(Mutant, story="addresses", world={"workloads": (), "nodes": 3, "way": "absent", "behind": True})
 MUTANTS: Final = (
     _of_secret("secret-signs-too-early", f"{_SECRETS}.choose_signing", "[other.in_file for other in others]", "[]"),
     _of_secret(

@@ -144,7 +144,7 @@ class SecretStory(RotationStory):
     async def _write_everywhere(self, text: bytes) -> None:
         for member in self._in_any_order():
             member.machine.runtime.files.write_atomic(_FILE, text)
-            await asyncio.sleep(self._rng.choice([0, 0, 12]))
+            await asyncio.sleep(self._rng.choice([0, 0, 20]))
             if not self._is_hasty:
                 await self._maybe_crash()
             await self._until_ready()
@@ -179,6 +179,7 @@ class AddressesStory(RotationStory):
     def build(self) -> ClientStage:
         stage = super().build()
         self._way = self.choices.option("way", self._rng.choice(["in turn", "absent", "at once"]))
+        self._is_behind = self.choices.chance("behind", 0.5)
         for member in self._members:
             member.config |= _listeners(member, _FIRST_PEER_PORT)
             member.config["sprawl.seeds"] = f"{self._members[0].name}:{_FIRST_PEER_PORT}"
@@ -196,8 +197,12 @@ class AddressesStory(RotationStory):
             await self._maybe_crash()
         else:
             if self._way == "absent":
+                if self._is_behind:  # the node that moves first lacks metadata, so it cannot be elected
+                    others[0].kill()
+                    await asyncio.sleep(5)
                 first.held = True
                 first.crash()
+                await asyncio.sleep(5)
             for member in others:
                 await self._move(member, port)
             if first.held:
@@ -211,7 +216,8 @@ class AddressesStory(RotationStory):
         self.done[f"new addresses {self._way}"] += 1
 
     async def _move(self, member: SimulatedMember, port: int) -> None:
-        await member.stop()
+        if member.up:
+            await member.stop()
         member.config |= _listeners(member, port)
         member.start()
         await self._maybe_crash()
