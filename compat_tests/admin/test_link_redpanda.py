@@ -15,7 +15,7 @@ from compat_tests.conftest import StartBroker
 from sprawl.admin import cli
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka has no links")]
 
 
 def admin(bootstrap: str, line: str, code: int | None = 0) -> Any:

@@ -13,6 +13,8 @@ from compat_tests.admin.test_commands import ask
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 3
 """Too few for moves that only even out numbers."""
 SETTINGS = {

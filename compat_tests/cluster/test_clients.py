@@ -11,6 +11,8 @@ from compat_tests.cluster.journeys import CLIENTS, journey_of
 from compat_tests.cluster.nodes import Cluster
 from compat_tests.cluster.proxy import Proxy
 
+pytestmark = pytest.mark.long
+
 
 def each_client(feature: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize(

@@ -47,7 +47,7 @@ def trio(struck: Cluster) -> Cluster:
     return struck
 
 
-@pytest.mark.parametrize("how", ["kill", "freeze"])
+@pytest.mark.parametrize("how", ["kill", pytest.param("freeze", marks=pytest.mark.long)])
 def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
     trio: Cluster, new_name: Callable[[], str], how: str
 ) -> None:
@@ -70,6 +70,7 @@ def test_a_node_that_dies_or_hangs_under_load_costs_nothing(
     assert load.check(witness) > 100
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["static", "dynamic"])
 def test_a_group_goes_on_when_its_coordinator_dies(trio: Cluster, new_name: Callable[[], str], kind: str) -> None:
     topic, group = new_name(), new_name()
@@ -150,6 +151,7 @@ def coordinator_of(cluster: Cluster, group: str) -> int:
     return int(described.coordinator.id)
 
 
+@pytest.mark.long
 def test_a_wiped_disk_comes_back_as_a_new_directory_and_is_filled(trio: Cluster, new_name: Callable[[], str]) -> None:
     topic = new_name()
     create_topic(trio.bootstrap, topic, PARTITIONS)
@@ -167,6 +169,7 @@ def test_a_wiped_disk_comes_back_as_a_new_directory_and_is_filled(trio: Cluster,
     assert load.check() > 100
 
 
+@pytest.mark.long
 def test_without_a_majority_reads_go_on_and_writes_are_refused_until_it_is_back(
     trio: Cluster, new_name: Callable[[], str]
 ) -> None:
@@ -200,6 +203,7 @@ def test_without_a_majority_reads_go_on_and_writes_are_refused_until_it_is_back(
     assert kept >= {0, *load.acknowledged[0]}
 
 
+@pytest.mark.long
 def test_a_node_that_cannot_read_a_metadata_record_stops(trio: Cluster, new_name: Callable[[], str]) -> None:
     """The record is there and whole, and of a version that this software does not know: as after a downgrade."""
     create_topic(trio.bootstrap, new_name(), 1)

@@ -7,12 +7,15 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from confluent_kafka import Consumer, TopicPartition
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from tools.harness.waiting import until
+
+pytestmark = pytest.mark.long
 
 
 def run(program: str, *arguments: object) -> tuple[int, str]:

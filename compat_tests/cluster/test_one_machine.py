@@ -12,12 +12,15 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
+import pytest
 
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, in_sync
 from compat_tests.cluster.nodes import SETTINGS
 from tools.harness.sprawl_server import SprawlServer
 from tools.harness.waiting import until
+
+pytestmark = pytest.mark.long
 
 
 def pid_of(machine: SprawlServer, number: int) -> int | None:

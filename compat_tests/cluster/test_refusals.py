@@ -4,8 +4,12 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from compat_tests.cluster.nodes import Cluster, Node, sprawl
 from tools.harness.waiting import until
+
+pytestmark = pytest.mark.long
 
 
 def said_by(node: Node, words: str) -> None:

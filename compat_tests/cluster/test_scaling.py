@@ -17,6 +17,8 @@ from compat_tests.admin.test_commands import ask
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.waiting import until
 
+pytestmark = pytest.mark.long
+
 HOOK = Path(__file__).with_name("scale_hook.py")
 SECONDS = 200.0
 

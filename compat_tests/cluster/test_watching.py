@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
 from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load
 from compat_tests.cluster.nodes import Cluster
 from tools.harness.server import call
 from tools.harness.waiting import until
+
+pytestmark = pytest.mark.long
 
 
 def test_a_node_without_http_is_watched(tmp_path):

@@ -13,7 +13,7 @@ from compat_tests.brokers import is_kafka
 from compat_tests.conftest import StartBroker, create_topic
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka refuses to tier a compacted topic")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka refuses to tier a compacted topic")]
 
 SETTINGS = {
     "remote.log.storage.system.enable": "true",

@@ -15,6 +15,8 @@ from compat_tests.confluent.conftest import MakeConsumer, Produce
 from compat_tests.conftest import MakeTopic
 from tools.harness.waiting import until
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 6
 SECONDS = 200.0
 """Several sessions of 45 s: on a busy machine a closed consumer may be missed only when its session ends."""

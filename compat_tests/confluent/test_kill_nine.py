@@ -28,7 +28,7 @@ ROUNDS = int(os.environ.get("SPRAWL_KILL_ROUNDS", "4"))
 #: Acknowledgements to wait for before the next kill.
 _BETWEEN = 1000
 
-pytestmark = [pytest.mark.feature("kill -9"), pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.long, pytest.mark.feature("kill -9"), pytest.mark.timeout(600)]
 
 
 class Load:

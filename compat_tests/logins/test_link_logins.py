@@ -18,6 +18,8 @@ from compat_tests.conftest import StartBroker
 from compat_tests.logins.conftest import ISSUER_KEY
 from sprawl.admin import cli
 
+pytestmark = pytest.mark.long
+
 
 class TokenEndpoint(BaseHTTPRequestHandler):
     """Knows one client. The scope becomes the audience."""

@@ -172,8 +172,10 @@ def test_members_read_exactly_the_expected_records(command, bootstrap, new_topic
             moves = group.admin("seek", "--to-offset", "3", "--live", "--yes", "-ojson")
             group.until_read(5)
 
+            group.admin("pause")  # otherwise, only chance leaves an unread record
             skip = f"{group.name}:1", "--live", "--yes", "-ojson"
-            (skipped,) = until("an uncommitted record", lambda: group.admin("skip", *skip, may_miss=True))
+            (skipped,) = until("an unread record", lambda: group.admin("skip", *skip, may_miss=True))
+            group.admin("resume")
             group.until_read(5)
         group.until_read()
     expected = {row["partition"]: [*range(row["committed"]), *range(3, group.ends[row["partition"]])] for row in moves}

@@ -19,7 +19,7 @@ from compat_tests.cluster.nodes import Cluster, Node
 from sprawl.admin import cli
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")
+pytestmark = [pytest.mark.long, pytest.mark.skipif(is_kafka(), reason="Apache Kafka brings no object store")]
 
 DEADLINE = 120.0
 SETTINGS = {
