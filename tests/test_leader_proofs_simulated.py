@@ -17,6 +17,7 @@ from sprawl_protocol.records import Record, build_batch
 from tests.alerts.staged import holding
 from tests.handlers.access_world import codes, filled
 from tests.test_slow_disks_simulated import patient_connections, play, services_of  # noqa: F401
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, ClientLinks
 from tools.simulate.firewalls import Firewalls
 
@@ -147,7 +148,7 @@ def test_node_behind_a_rejecting_firewall_answers_nothing_from_its_state(seconds
         assert [set(codes(answer)) - {0} for answer in answers] == [{code} for _, _, code in expected]
         assert any(codes(await ask(busy, victim, m.ListGroupsRequest())))
         busy.cluster.world.links.heal()
-        await busy.until(busy.is_whole, 30)
+        await eventually(busy.is_whole, 30)
 
     play(trouble, producing=False)
 
@@ -175,7 +176,7 @@ def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking()
         await asyncio.sleep(10)
         assert victim.node_id in [broker.node_id for broker in (await ask(busy, victim, metadata, 12)).brokers]
         busy.cluster.world.links.heal()
-        await busy.until(busy.is_whole, 30)
+        await eventually(busy.is_whole, 30)
         await asyncio.sleep(1)
         assert (await insist(busy, victim, metadata, 12)).topics[0].partitions[index].leader_id == victim.node_id
 
@@ -193,7 +194,7 @@ def test_without_a_controller_partitions_and_groups_go_on_at_the_pace_of_their_r
         controller = busy.controller
         await controller.machine.run(services_of(controller).metadata.controller.reassign(moves))
         await asyncio.sleep(20)
-        await busy.until(busy.is_whole, 20)
+        await eventually(busy.is_whole, 20)
         for node in lost:
             busy.cluster.members[node].kill()
         await asyncio.sleep(30)
@@ -273,7 +274,7 @@ def test_clients_are_served_within_20_seconds_while_the_network_stays_broken(fau
         assert victim.node_id not in leaders or (fault == "link" and other.node_id not in leaders)
         assert await busy.latency(20) < 0.1
         busy.cluster.world.links.heal()
-        await busy.until(busy.is_whole, 40)
+        await eventually(busy.is_whole, 40)
 
     play(trouble)
 
@@ -287,7 +288,7 @@ def test_alert_and_events_name_the_node_that_is_cut_off_and_its_return():
         [alert] = holding("SprawlNetworkCut", {"services": services_of(busy.controller)})
         assert all(f"broker {member.node_id}" in alert.text for member in (first, second))
         busy.cluster.world.links.heal()
-        await busy.until(busy.is_whole, 40)
+        await eventually(busy.is_whole, 40)
         (began,), (ended,) = await busy.events("cut-off"), await busy.events("cut-over")
         assert {began["broker"], *began["others"]} == {first.node_id, second.node_id}
         assert ended["broker"] == began["broker"]

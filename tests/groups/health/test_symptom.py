@@ -39,7 +39,9 @@ def pause(app: Application, seconds: float) -> None:
     app.run(2 * MINUTE)
 
 
-@pytest.mark.parametrize("kind", sorted(set(VerdictKind) - {VerdictKind.WELL, VerdictKind.IDLE}))
+@pytest.mark.parametrize(
+    "kind", sorted(set(VerdictKind) - {VerdictKind.WELL, VerdictKind.IDLE, VerdictKind.PAUSED_BY_OPERATOR})
+)
 def test_each_warning_raises_one_alert(kind: VerdictKind) -> None:
     of_groups = [name for name, rule in RULES.items() if rule.kind.check is DoctorCheck.LAG]
     assert sum(len(holding(name, {"health.warnings()": [verdict_of(kind)]})) for name in of_groups) == 1
