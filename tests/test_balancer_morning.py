@@ -127,6 +127,7 @@ class Morning:
                 await each.balancer.service.history()  # which waits for the moves
 
 
+@pytest.mark.long
 @pytest.mark.timeout(400)
 async def test_leaders_move_before_the_peak_of_a_day_that_runs_fast(tmp_path: Path) -> None:
     load = traffic(1, DAYS)

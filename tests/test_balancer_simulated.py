@@ -8,6 +8,7 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import numpy as np
+import pytest
 from msgspec import to_builtins
 
 from sprawl.calls.node_calls import CallUser
@@ -206,6 +207,7 @@ async def begin_reports(one: Story) -> None:
     await one.controller.machine.run(monitor._topic.make())
 
 
+@pytest.mark.long
 def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay() -> None:
     async def story(one: Story) -> None:
         await begin_reports(one)
@@ -221,6 +223,7 @@ def test_present_overload_starts_a_plan_within_a_minute_and_moves_that_help_stay
     tell(story, sprawl_balancer_mode="auto", sprawl_balancer_interval_ms="300000")
 
 
+@pytest.mark.long
 def test_moves_that_harm_clients_are_taken_back_and_not_tried_again() -> None:
     async def story(one: Story) -> None:
         await begin_reports(one)

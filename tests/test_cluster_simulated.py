@@ -148,6 +148,7 @@ async def splits(world: Simulation, cluster: SimulatedCluster) -> None:
         world.links.heal()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("trouble", "seed"), [(kills, 0), (power_failures, 1), (splits, 0)])
 def test_nothing_acknowledged_is_lost_or_doubled(trouble: Trouble, seed: int) -> None:
     with Simulation(seed, strict=False) as world:
@@ -187,6 +188,7 @@ def test_the_quorum_has_as_many_voters_as_the_cluster_has_nodes_for(nodes: int, 
         world.run(story(), limit=100)
 
 
+@pytest.mark.long
 def test_a_voter_that_is_gone_for_good_is_replaced() -> None:
     async def story() -> None:
         cluster.start()
@@ -255,6 +257,7 @@ def _controls(member: SimulatedMember) -> bool:
     return member.node is not None and member.node.services is not None and member.node.services.quorum.leading
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("trouble", "seconds"), [(calm, 2), (kills, 15)], ids=["calm", "kills"])
 def test_any_node_answers_for_all(trouble: Trouble, seconds: float) -> None:
     """Every client is told that each broker is where it came in: it speaks to one node, and reaches all partitions."""

@@ -121,6 +121,7 @@ class Table:
         return self.cluster.members[node].name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_the_newest_record_of_each_key_outlives_its_nodes(seed: int) -> None:
     with Simulation(seed, strict=False) as world:

@@ -169,9 +169,11 @@ async def roll(scene: Scene, kinds: Sequence[type[RecordReader]]) -> None:
         await reader.stop()
 
 
+@pytest.mark.long
 def test_members_change_the_protocol_while_coordinators_die() -> None:
     tell(lambda scene: roll(scene, (ClassicReader, ConsumerReader, ClassicReader)))
 
 
+@pytest.mark.long
 def test_tasks_move_between_members_while_coordinators_of_their_streams_group_die() -> None:
     tell(lambda scene: roll(scene, (StreamsReader, StreamsReader)))

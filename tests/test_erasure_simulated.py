@@ -102,6 +102,7 @@ async def tombstones(world):
         await produce(world, b"c%d" % number, None)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("erase", "nodes", "settings", "places"),
     [

@@ -170,6 +170,7 @@ async def produce(operator: Operator, count: int) -> None:
         assert not answer.responses[0].partition_responses[0].error_code
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(30, 33))
 def test_each_broker_death_is_logged_exactly_once(seed: int) -> None:
     """The controller, and the leader of the event topic, among others, in the midst of telling."""

@@ -14,6 +14,8 @@ from tools.simulate.clients import TOPIC, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulated_runtime import Simulation
 
+pytestmark = pytest.mark.long
+
 _TOPIC_RESOURCE = 2
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.node.services import Services
 from tools.simulate.clients import TOPIC, ClientLinks, Seen, SimulatedProducer, check, create, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -69,6 +71,7 @@ def quorum_end(member: SimulatedMember) -> int:
     return log.log_end_offset
 
 
+@pytest.mark.long
 def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
     async def story() -> None:
         cluster.start()
@@ -109,6 +112,7 @@ def test_producers_go_on_while_one_of_three_disks_is_full() -> None:
         world.run(story(), limit=300)
 
 
+@pytest.mark.long
 def test_leadership_stays_where_it_is_if_all_disks_are_full() -> None:
     async def story() -> None:
         cluster.start()

@@ -46,6 +46,7 @@ async def one_is_drained(operator: Operator, cluster: SimulatedCluster) -> None:
     assert not await operator.has_log("n2") or not await operator.moving()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deed", [one_stays_away, one_is_drained], ids=lambda deed: getattr(deed, "__name__", ""))
 def test_a_node_that_goes_is_replaced(deed: Deed) -> None:
     with Simulation(5, strict=False) as world:

@@ -153,6 +153,7 @@ def test_node_behind_a_rejecting_firewall_answers_nothing_from_its_state(seconds
     play(trouble, producing=False)
 
 
+@pytest.mark.long
 def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking():
     async def trouble(busy):
         victim = busy.leader_beside_controller()
@@ -183,6 +184,7 @@ def test_isolated_node_names_no_leader_and_closes_connections_that_keep_asking()
     play(trouble, producing=False)
 
 
+@pytest.mark.long
 def test_without_a_controller_partitions_and_groups_go_on_at_the_pace_of_their_replicas():
     async def trouble(busy):
         voters = services_of(busy.controller).quorum.voters.ids
@@ -253,6 +255,7 @@ def test_leader_that_does_not_hear_of_its_hand_over_keeps_its_partitions_until_i
     play(trouble, producing=False, settings=settings)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "controller"])
 @pytest.mark.parametrize("fault", ["reject", "mtu", "link"])
 def test_clients_are_served_within_20_seconds_while_the_network_stays_broken(fault, role):
@@ -279,6 +282,7 @@ def test_clients_are_served_within_20_seconds_while_the_network_stays_broken(fau
     play(trouble)
 
 
+@pytest.mark.long
 def test_alert_and_events_name_the_node_that_is_cut_off_and_its_return():
     async def trouble(busy):
         first, second = (member for member in busy.members if member is not busy.controller)

@@ -85,6 +85,7 @@ def tell(story: Story, nodes: int = 3, seed: int = 5) -> None:
         world.run(whole(), limit=600)
 
 
+@pytest.mark.long
 def test_a_mirror_has_the_same_batches_after_deaths_on_both_sides() -> None:
     async def story(both: TwoClusters) -> None:
         for cluster, links in ((both.copy, both.at_copy), (both.source, both.at_source), (both.copy, both.at_copy)):

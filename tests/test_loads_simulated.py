@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 import numpy as np
+import pytest
 
 from sprawl.contract.balancer import RowLimit
 from sprawl.intelligence.balancer.moves import Goal
@@ -118,6 +119,7 @@ async def busiest(cluster: SimulatedCluster, holds: Callable[[float], bool]) -> 
         await asyncio.sleep(1)
 
 
+@pytest.mark.long
 def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
     async def story() -> None:
         cluster.start()
@@ -151,6 +153,7 @@ def test_the_controller_knows_what_all_carry_and_so_does_the_next() -> None:
         assert not any(member.endings for member in cluster.members.values())
 
 
+@pytest.mark.long
 def test_a_node_alone_forecasts_by_the_model_once_its_traffic_lasts() -> None:
     async def story() -> None:
         cluster.start()

@@ -161,6 +161,7 @@ def tell(story: Callable[[Disaster], Awaitable[None]], seed: int = 1, nodes: int
         world.run(main(), limit=400)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("seed", "nodes"), [(1, 3), (2, 4)])
 def test_survivor_keeps_all_records_takes_new_ones_and_new_machines_get_replicas(seed: int, nodes: int) -> None:
     async def story(disaster: Disaster) -> None:
@@ -236,6 +237,7 @@ def test_plan_names_partitions_whose_survivor_was_not_in_sync_and_those_without_
     tell(story)
 
 
+@pytest.mark.long
 def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted() -> None:
     async def story(disaster: Disaster) -> None:
         table = {"sprawl.table.mode": "key_value", "sprawl.table.target.lag.ms": "3000"}
@@ -263,6 +265,7 @@ def test_controller_names_the_table_of_a_lost_topic_until_its_folder_is_deleted(
     tell(story, tiered=True)
 
 
+@pytest.mark.long
 def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(replicas=1, settings={**TOPIC_SETTINGS, "min.insync.replicas": "1"})
@@ -286,6 +289,7 @@ def test_survivor_that_was_behind_the_cloud_tier_continues_at_its_end() -> None:
     tell(story, tiered=True)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [TOPIC_SETTINGS, DISKLESS_TOPIC_SETTINGS], ids=["tiered", "diskless"])
 def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its_release(
     settings: dict[str, str],
@@ -336,6 +340,7 @@ def test_topic_that_a_stale_survivor_lacks_needs_accept_loss_and_stays_until_its
     tell(story, tiered=True)
 
 
+@pytest.mark.long
 def test_plan_tells_the_last_contact_of_an_idle_survivor_and_the_logs_that_it_had_not_synced() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(settings={"sprawl.durability": "disk"})
@@ -381,6 +386,7 @@ def test_nodes_with_newer_records_refuse_to_join_a_stale_survivor() -> None:
     tell(story, nodes=4)
 
 
+@pytest.mark.long
 def test_transaction_that_only_the_bucket_knows_is_aborted_and_former_producers_are_fenced() -> None:
     async def story(disaster: Disaster) -> None:
         async def writer(name: str, value: bytes) -> TransactionWriter:
@@ -411,6 +417,7 @@ def test_transaction_that_only_the_bucket_knows_is_aborted_and_former_producers_
     tell(story, tiered=True)
 
 
+@pytest.mark.long
 def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(settings={**TOPIC_SETTINGS, "retention.ms": "30000"})
@@ -437,6 +444,7 @@ def test_older_retention_of_a_stale_survivor_deletes_no_object() -> None:
     tell(story, tiered=True)
 
 
+@pytest.mark.long
 def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin(replicas=4)
@@ -457,6 +465,7 @@ def test_kept_nodes_of_other_machines_stay_with_their_records() -> None:
     tell(story, nodes=5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("went_on", [0, 100], ids=["restarted", "only cut off"])
 def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
     """After 100 s the lost nodes have a cluster without replicas on the survivor, and without its vote."""
@@ -492,6 +501,7 @@ def test_lost_voters_that_return_stop_for_good(went_on: int) -> None:
     tell(story, nodes=4)
 
 
+@pytest.mark.long
 def test_power_failure_at_any_step_leaves_the_old_cluster_or_the_new_one() -> None:
     async def story(disaster: Disaster) -> None:
         await disaster.begin()

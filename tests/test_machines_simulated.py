@@ -14,6 +14,8 @@ from tools.simulate.invariants import Invariants
 from tools.simulate.machines import MachineLayout, members_by, until_spread
 from tools.simulated_runtime import Simulation
 
+pytestmark = pytest.mark.long
+
 PARTITIONS = 9
 THREE_MACHINES = MachineLayout((3, 3, 3), late=True)
 THREE_RACKS = MachineLayout((1,) * 9, racks=True)

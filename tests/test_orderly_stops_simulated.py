@@ -36,6 +36,7 @@ def test_two_of_four_nodes_that_stop_shortly_after_each_other_leave_a_controller
         world.run(story(), limit=120)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2])
 def test_controllers_that_stop_as_soon_as_they_lead_leave_a_controller(seed: int) -> None:
     """A new controller does not know yet which nodes have all metadata, and has to wait for their fetches."""

@@ -48,6 +48,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {"sdist": out / name, "source": source, "wheel": out / wheel}
 
 
+@pytest.mark.long
 def test_the_wheel_has_both_packages_and_the_files_of_services(built: dict[str, Path]) -> None:
     with zipfile.ZipFile(built["wheel"]) as wheel:
         names = wheel.namelist()
@@ -95,6 +96,7 @@ def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) 
     return home / "bin"
 
 
+@pytest.mark.long
 def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path, tmp_path: Path) -> None:
     assert run(installed / "sprawl", "--version", cwd=tmp_path).endswith(", not compiled\n")
     run(installed / "sprawl", "format", "--data-dir", tmp_path / "data", cwd=tmp_path)
@@ -109,6 +111,7 @@ def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path,
         assert node.stop() == 0
 
 
+@pytest.mark.long
 def test_the_pytest_plugin_comes_with_the_wheel(installed: Path, tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "import sprawl\n"

@@ -34,6 +34,7 @@ async def reassign(operator: Operator, replicas: list[int]) -> None:
     assert not answer.responses[0].partitions[0].error_code, answer
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["election", "move"])
 def test_a_planned_change_of_the_leader_costs_no_record_with_acks_1(how: str) -> None:
     async def story() -> None:

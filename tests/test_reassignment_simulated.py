@@ -255,6 +255,7 @@ async def give_slowly(operator: Operator, cluster: SimulatedCluster) -> None:
     assert operator.now() - began < 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "deed",
     [move_away, move_to_and_fro, cancel_midway, kill_the_leader_on_the_way],
@@ -268,6 +269,7 @@ def test_a_partition_is_moved_under_load(deed: Deed, routing: str) -> None:
         assert not any(member.endings for member in cluster.members.values())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deed", [move_slowly, give_slowly], ids=lambda deed: getattr(deed, "__name__", ""))
 def test_a_copy_is_throttled(deed: Deed) -> None:
     with Simulation(11, strict=False) as world:
@@ -289,6 +291,7 @@ async def moves_and_kills(operator: Operator, cluster: SimulatedCluster) -> None
     await operator.moved()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(21, 23))
 def test_moves_in_the_midst_of_failures_lose_nothing(seed: int) -> None:
     with Simulation(seed, strict=False) as world:
@@ -322,12 +325,14 @@ def test_the_preferred_leader_is_called_back_after_a_kill() -> None:
         world.run(under_load(world, cluster, [1, 2, 3], leader_is_called_back), limit=100)
 
 
+@pytest.mark.long
 def test_the_preferred_leader_returns_by_itself_after_a_kill() -> None:
     with Simulation(13, strict=False) as world:
         cluster = SimulatedCluster(world, 3, {"leader.imbalance.check.interval.seconds": "5"})
         world.run(under_load(world, cluster, [1, 2, 3], leader_returns), limit=100)
 
 
+@pytest.mark.long
 def test_voters_are_added_and_removed_and_a_broker_is_unregistered() -> None:
     async def story() -> None:
         cluster.start()

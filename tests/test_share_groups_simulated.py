@@ -90,6 +90,7 @@ def share_while_nodes_die(seed: int, routing: str) -> None:
     tell(story, seed, routing)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("routing", ["direct", "any"])
 def test_records_are_finished_once_while_nodes_die(routing: str) -> None:
     share_while_nodes_die(5, routing)

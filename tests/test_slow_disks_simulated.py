@@ -21,6 +21,8 @@ from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.limping import hang, slow_down
 from tools.simulated_runtime import Simulation
 
+pytestmark = pytest.mark.long
+
 SETTINGS = {"leader.imbalance.check.interval.seconds": "5", "sprawl.forecast.enable": "false"}
 
 

@@ -32,6 +32,7 @@ def admin(process: SprawlServer, *arguments: str) -> subprocess.CompletedProcess
     return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_node_starts_tells_that_it_is_ready_and_stops_cleanly(start_sprawl: Start, number: signal.Signals) -> None:
     node = start_sprawl()
@@ -43,6 +44,7 @@ def test_a_node_starts_tells_that_it_is_ready_and_stops_cleanly(start_sprawl: St
     assert run("sprawl", "status", "--http", f"127.0.0.1:{node.http_port}").returncode == 5
 
 
+@pytest.mark.long
 def test_topics_can_be_administered_and_outlive_a_restart(start_sprawl: Start) -> None:
     node = start_sprawl()
     node.wait_ready()
@@ -72,6 +74,7 @@ def test_topics_can_be_administered_and_outlive_a_restart(start_sprawl: Start) -
     assert "UNKNOWN_TOPIC_OR_PARTITION" in admin(node, "topic", "describe", "words").stderr
 
 
+@pytest.mark.long
 def test_metrics_are_served(start_sprawl: Start) -> None:
     import http.client
 
@@ -85,6 +88,7 @@ def test_metrics_are_served(start_sprawl: Start) -> None:
     assert "sprawl_build_info" in body
 
 
+@pytest.mark.long
 def test_a_second_node_on_the_same_directory_is_refused(start_sprawl: Start) -> None:
     first = start_sprawl()
     first.wait_ready()
@@ -94,6 +98,7 @@ def test_a_second_node_on_the_same_directory_is_refused(start_sprawl: Start) -> 
     assert first.stop() == 0
 
 
+@pytest.mark.long
 def test_a_port_in_use_is_told(start_sprawl: Start) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         node = start_sprawl(port=taken.getsockname()[1])
@@ -103,6 +108,7 @@ def test_a_port_in_use_is_told(start_sprawl: Start) -> None:
         assert "--listeners" in node.said()
 
 
+@pytest.mark.long
 def test_another_nodes_directory_is_refused(start_sprawl: Start) -> None:
     first = start_sprawl("--node-id", "4")
     first.wait_ready()
@@ -118,6 +124,7 @@ def test_wrong_settings_are_code_2(start_sprawl: Start) -> None:
     assert "num.partitions=0 (from --set): must be at least 1." in node.said()
 
 
+@pytest.mark.long
 def test_a_node_that_was_killed_starts_again(start_sprawl: Start) -> None:
     node = start_sprawl()
     node.wait_ready()

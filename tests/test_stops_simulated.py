@@ -75,6 +75,7 @@ async def replace_all_disks(operator: Operator, cluster: SimulatedCluster) -> No
         assert await operator.voters() == [1, 2, 3], "available too early"
 
 
+@pytest.mark.long
 def test_a_node_with_an_empty_disk_is_available_once_the_next_may_stop() -> None:
     play(replace_all_disks, 3, [1, 2, 3])
 
@@ -109,6 +110,7 @@ def test_one_of_all_nodes_gets_the_grant_and_keeps_it_under_the_next_controller(
     play(deed, 3, [1, 2, 3])
 
 
+@pytest.mark.long
 def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
     async def deed(_: Operator, cluster: SimulatedCluster) -> None:
         first, second, lost = cluster.members.values()
@@ -128,6 +130,7 @@ def test_survivors_that_start_together_are_available_but_may_not_stop() -> None:
     play(deed, 3, [1, 2, 3])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("nodes", "voters", "staying"), [(6, 3, [4, 5, 6]), (7, 5, [5, 6, 7])])
 def test_voters_that_leave_together_are_unregistered_and_can_return(
     nodes: int, voters: int, staying: list[int]

@@ -76,6 +76,7 @@ def test_coordinator_of_the_group_moves_between_offset_and_marker(version: int, 
     tell(story)
 
 
+@pytest.mark.long
 def test_copy_in_transactions_is_whole_and_single_while_nodes_die() -> None:
     """The group's offset counts the numbers that were copied. Some transactions are aborted on purpose."""
 

@@ -300,6 +300,7 @@ async def disturb(scene: Scene) -> None:
             victim.start()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1])
 def test_transactions_are_whole_and_single_while_nodes_die(seed: int) -> None:
     async def story(scene: Scene) -> None:

@@ -46,6 +46,7 @@ def kept_on(member) -> list[str]:
     return [name for name in member.node.services.runtime.files.list(DIRECTORY) if name.endswith("-kept-delete")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [PLAIN, {}, DISKLESS], ids=["plain", "tiered", "diskless"])
 def test_topic_comes_back_after_a_power_failure_while_a_node_is_down(settings) -> None:
     async def story(world: TieredWorld) -> None:
@@ -69,6 +70,7 @@ def test_topic_comes_back_after_a_power_failure_while_a_node_is_down(settings) -
     tell(1, story, nodes=3, settings=KEEPING)
 
 
+@pytest.mark.long
 def test_only_replica_is_named_while_it_is_down_and_keeps_what_was_deleted_meanwhile() -> None:
     async def story(world: TieredWorld) -> None:
         await fill(world, 1, PLAIN)
@@ -108,6 +110,7 @@ def test_full_disks_free_deleted_topics_and_the_other_replicas_lead(full) -> Non
     tell(3, story, nodes=3, settings=KEEPING)
 
 
+@pytest.mark.long
 def test_purge_frees_the_tier() -> None:
     async def story(world: TieredWorld) -> None:
         await fill(world, 1, {})
@@ -121,6 +124,7 @@ def test_purge_frees_the_tier() -> None:
     tell(4, story, settings=KEEPING)
 
 
+@pytest.mark.long
 def test_deleted_diskless_topic_does_not_let_the_journal_grow(monkeypatch) -> None:
     monkeypatch.setattr(diskless_partitions, "_MOST_OBJECTS", 150)
 
@@ -163,6 +167,7 @@ def test_kept_topics_are_given_up_when_an_older_version_registers() -> None:
     tell(6, story, settings=KEEPING)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("settings", [PLAIN, {}, DISKLESS], ids=["plain", "tiered", "diskless"])
 def test_swap_keeps_both_topics_although_a_node_misses_it(settings) -> None:
     async def story(world: TieredWorld) -> None:

@@ -106,6 +106,7 @@ def test_one_transaction_commits_in_a_deleted_topic_and_in_its_namesake(version)
     tell(3, story, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_next_coordinator_aborts_what_timed_out_and_commits_what_was_committed() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3, PLAIN)

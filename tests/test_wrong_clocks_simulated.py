@@ -15,6 +15,7 @@ DAY_MS = 86_400_000
 SETTINGS = {"log.retention.check.interval.ms": "500", "leader.imbalance.check.interval.seconds": "5"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("jump_ms", [400 * DAY_MS, -DAY_MS // 12], ids=["400 days ahead", "2 hours behind"])
 @pytest.mark.parametrize("how", ["while it runs", "at its start"])
 def test_a_wrong_clock_deletes_nothing_and_hands_over_leaders(jump_ms: int, how: str) -> None:
@@ -67,6 +68,7 @@ def test_a_wrong_clock_deletes_nothing_and_hands_over_leaders(jump_ms: int, how:
         world.run(story(), limit=300)
 
 
+@pytest.mark.long
 def test_a_node_alone_keeps_its_records_when_its_clock_jumps() -> None:
     async def story() -> None:
         cluster.start()
@@ -121,6 +123,7 @@ def test_a_node_alone_tells_when_it_will_believe_a_jump(
         world.run(story(), limit=60)
 
 
+@pytest.mark.long
 def test_of_two_clocks_that_differ_neither_deletes_anything() -> None:
     async def story() -> None:
         cluster.start()

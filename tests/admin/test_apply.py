@@ -81,6 +81,7 @@ def read(text):
     return read_files({"t.yaml": text.encode()})
 
 
+@pytest.mark.long
 def test_a_file_is_planned_applied_once_and_exported(apply, admin):
     planned = plan(apply(SHOP))
     assert len(planned) == 8

@@ -59,6 +59,7 @@ def admin(tmp_path):
         yield Admin(cluster, tmp_path)
 
 
+@pytest.mark.long
 def test_random_files_survive_an_interruption_and_delete_only_what_they_give_up(admin, monkeypatch):
     send, interruptions, deletions = FilePlan._send, 0, 0
     topics, readers = set(), set()

@@ -41,6 +41,7 @@ def test_status_imports_no_heavy_library() -> None:
     assert not found & _NEVER
 
 
+@pytest.mark.long
 def test_help_and_completion_import_no_commands() -> None:
     asked = {"_SPRAWL_ADMIN_COMPLETE": "complete_bash", "COMP_WORDS": "sprawl-admin topic ", "COMP_CWORD": "2"}
     for found in (

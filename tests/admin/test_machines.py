@@ -184,6 +184,7 @@ def replicas_by_broker(cluster: Cluster) -> dict[int, int]:
     return {row["id"]: row["replicas"] for row in json.loads(ask(cluster, "broker", "list"))}
 
 
+@pytest.mark.long
 def test_brokers_are_listed_by_machine(cluster: Cluster) -> None:
     rows = json.loads(ask(cluster, "broker", "list"))
     assert [(row["id"], row["machine"]) for row in rows] == [(1, "m1"), (2, "m2"), (3, "m0"), (4, "m1"), (5, "m2")]
@@ -212,6 +213,7 @@ def test_further_replicas_go_to_other_machines(cluster: Cluster) -> None:
     assert [len({broker % 3 for broker in row.target}) for row in rows] == [3] * 5
 
 
+@pytest.mark.long
 def test_a_machine_is_drained_and_gets_its_replicas_back(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     async def deleted_topics(*_: Any, answer: type) -> list[KeptTopic]:
         return [

@@ -76,6 +76,7 @@ def ask(cluster: Cluster, command: str) -> Any:
     return json.loads(done.stdout) if done.stdout.startswith(("[", "{")) else done.stdout
 
 
+@pytest.mark.long
 def test_each_broker_describes_itself(cluster: Cluster) -> None:
     assert [(row["state"], bool(row["version"])) for row in ask(cluster, "broker list")] == [("active", True)] * 3
     paths = [disk["path"] for broker in (1, 2, 3) for disk in ask(cluster, f"broker describe {broker}")["directories"]]
@@ -101,6 +102,7 @@ def test_records_and_groups_of_all_brokers_are_reached(cluster: Cluster) -> None
     assert [row["lag"] for group in groups for row in group["partitions"]] == [1] * 9
 
 
+@pytest.mark.long
 async def test_screens_show_all_brokers_and_groups(cluster: Cluster) -> None:
     async with screens(address(cluster), first="groups") as hands:
         await hands.until(lambda: hands.keys == GROUPS, "the groups of all coordinators are listed")

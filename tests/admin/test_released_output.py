@@ -89,6 +89,7 @@ def declared_fields(kind: JsonType, path: str = "") -> Iterator[str]:
         yield from declared_fields(field.type, f"{path}.{name}")
 
 
+@pytest.mark.long
 def test_commands_print_their_released_fields(tmp_path: Path) -> None:
     with used_cluster(tmp_path) as environment:
         for command, fields in RELEASED:

@@ -231,6 +231,7 @@ def test_a_name_that_is_no_shim_is_wrong_usage() -> None:
     assert main(["kafka-nothing"]) == USAGE
 
 
+@pytest.mark.long
 def test_shims_are_installed_where_asked_and_replace_nothing(tmp_path: Path) -> None:
     words = ["shims", "install", str(tmp_path / "bin")]
     assert CliRunner().invoke(cli.app, words).exit_code == 0

@@ -55,6 +55,7 @@ def test_styles_are_left_out_where_they_are_not_wanted(
     assert terminal.getvalue() == (b"\x1b[1mNAME  \x1b[0m\norders\n" if styled else b"NAME  \norders\n")
 
 
+@pytest.mark.long
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="the system has no /dev/full")
 @pytest.mark.parametrize(
     "program",

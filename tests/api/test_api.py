@@ -46,6 +46,7 @@ from tests.alerts.staged import alert_of
 from tests.api.asked import asked
 
 
+@pytest.mark.long
 async def test_the_document_is_openapi_and_names_every_operation(tmp_path: Path) -> None:
     async with asked(tmp_path) as api:
         told = await api.get("/v1/openapi.json")
@@ -337,6 +338,7 @@ async def test_the_cluster_and_its_brokers(tmp_path: Path) -> None:
         assert isinstance(await api.get("/v1/events"), list)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("method", "target", "body", "status", "detail"),
     [

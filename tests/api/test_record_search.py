@@ -122,6 +122,7 @@ async def test_a_topic_is_searched_page_by_page(tmp_path: Path) -> None:
         assert (await api.ask("POST", "/v1/topics/orders/search", {"partitions": [9]}))[0] == 404
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("order", ["newest", "oldest"])
 async def test_large_batches_are_read_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, order: str) -> None:
     reads: Counter[int] = Counter()
@@ -162,6 +163,7 @@ async def test_a_search_goes_on_with_partitions_whose_leader_was_silent(
             assert (answer["unavailable"], answer["finished"]) == ([], True)
 
 
+@pytest.mark.long
 async def test_answers_of_a_long_search_are_in_order_of_time(tmp_path: Path) -> None:
     """A busy partition has the records of one minute, and a quiet one has a record each minute."""
     async with asked(tmp_path) as api:

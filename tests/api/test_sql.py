@@ -11,6 +11,8 @@ from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import UnknownSchema
 from tests.api.asked import RESTRICTED, Asked, asked
 
+pytestmark = pytest.mark.long
+
 
 async def produced(api: Asked, topic: str, *values: str) -> None:
     await api.world.create(topic)

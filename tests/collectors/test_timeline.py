@@ -42,6 +42,7 @@ def test_lag_timeline_restarts_after_truncation() -> None:
     assert seen.passed(15) is None
 
 
+@pytest.mark.long
 @given(st.lists(st.integers(0, 20), min_size=1, max_size=600))
 def test_lag_timeline_is_bounded_and_monotonic(steps: list[int]) -> None:
     seen, end = Timeline(), 0

@@ -183,6 +183,7 @@ def test_refusals_are_counted_and_raised_as_before() -> None:
     assert world.value("sprawl_requests_refused_total", 'request="Metadata"') == 2
 
 
+@pytest.mark.long
 async def test_a_request_whose_connection_ends_at_once_leaves_nothing_behind(recwarn: pytest.WarningsRecorder) -> None:
     async def answer() -> FetchResponse:
         return FetchResponse()

@@ -137,6 +137,7 @@ def readers(name: str) -> list[str]:
     return [word for word in [attribute(name), *READ_THROUGH.get(name, [])] if word in attributes_read()]
 
 
+@pytest.mark.long
 def test_every_topic_setting_that_acts_is_read() -> None:
     acting = {name for name, one in TOPIC_DEFINITIONS.items() if one.acts}
     assert {name for name in acting - DECIDED_ON_SETTING - READ_BY_NAME.keys() if not readers(name)} == set()

@@ -179,6 +179,7 @@ def random_step(rng, image):
     return rng.choice(steps)
 
 
+@pytest.mark.long
 def test_random_operations_leave_topics_changeable_in_any_spelling():
     accepted, refused = Counter(), Counter()
     for seed in range(25):

@@ -93,6 +93,7 @@ def test_old_snapshots_and_segments_are_let_go() -> None:
         assert snapshots(node)[0].startswith(f"{begin:020d}-"), "the log goes back to the older snapshot"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(30))
 def test_what_was_acknowledged_survives_a_power_failure(seed: int) -> None:
     """A node loses power at some moment of a load of proposals; the disk drops or tears what was not synced."""

@@ -72,6 +72,7 @@ def test_the_node_serves_while_its_disk_holds_up_the_index(
     assert waits == [True]
 
 
+@pytest.mark.long
 @pytest.mark.sprawl(nodes=3, min_insync_replicas=2)
 def test_a_new_leader_delivers_the_rest_once(sprawl_cluster: Cluster) -> None:
     sprawl_cluster.create_topic("orders", partitions=1, replication_factor=3)

@@ -151,6 +151,7 @@ def test_the_line_that_testcontainers_waits_for_follows_the_start(container: Con
     assert done.stdout == "starting\nTransitioning from RECOVERY to RUNNING\n"
 
 
+@pytest.mark.long
 def test_a_missing_secret_is_told_only_where_it_would_protect_something(container: Container) -> None:
     alone = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@localhost:9093"}
     several = {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093,3@c:9093"}
@@ -173,6 +174,7 @@ def test_the_zone_of_a_pod_is_its_rack_unless_one_is_set(container: Container) -
     assert "zones.readNodes=true" in without.stderr
 
 
+@pytest.mark.long
 def test_several_nodes_get_the_clusters_id_and_a_single_node_keeps_its_files(tmp_path: Path) -> None:
     def prepared(name: str, *flags: str) -> list[str]:
         data = tmp_path / name

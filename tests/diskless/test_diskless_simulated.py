@@ -38,6 +38,7 @@ SETTINGS = {"diskless.storage.system.enable": "true"}
 DISKLESS = {"diskless.enable": "true", "local.retention.bytes": "-2"}
 
 
+@pytest.mark.long
 def test_records_of_a_diskless_topic_outlive_the_disk() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
@@ -59,6 +60,7 @@ def test_records_of_a_diskless_topic_outlive_the_disk() -> None:
     tell(1, story, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_another_node_takes_over_from_a_dead_one() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(replicas=2, configs=DISKLESS)
@@ -77,6 +79,7 @@ def test_another_node_takes_over_from_a_dead_one() -> None:
     tell(2, story, nodes=3, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_deleted_records_stay_deleted_and_offsets_are_not_used_again() -> None:
     """Neither the disk nor a segment tells where the log was after everything was deleted."""
 
@@ -99,6 +102,7 @@ def test_deleted_records_stay_deleted_and_offsets_are_not_used_again() -> None:
     tell(3, story, settings=SETTINGS | {"diskless.segment.ms": "1000"}, limit=900)
 
 
+@pytest.mark.long
 def test_journal_objects_go_once_their_records_are_in_segments() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
@@ -115,6 +119,7 @@ def test_journal_objects_go_once_their_records_are_in_segments() -> None:
     tell(4, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "600000"})
 
 
+@pytest.mark.long
 def test_producers_wait_while_the_store_is_away_and_go_on_when_it_is_back() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
@@ -135,6 +140,7 @@ def test_producers_wait_while_the_store_is_away_and_go_on_when_it_is_back() -> N
     tell(5, story, settings=SETTINGS, limit=900)
 
 
+@pytest.mark.long
 def test_no_record_is_acknowledged_in_the_bucket_of_another_cluster() -> None:
     """That cluster deletes journals that it does not know."""
 
@@ -173,6 +179,7 @@ def test_a_takeover_that_timed_out_says_so(monkeypatch: pytest.MonkeyPatch, capl
     assert "orders-0: not taken over yet, retrying: TimeoutError()" in caplog.text
 
 
+@pytest.mark.long
 def test_a_live_leader_whose_journal_was_sealed_takes_its_partitions_over_again() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
@@ -192,6 +199,7 @@ def test_a_live_leader_whose_journal_was_sealed_takes_its_partitions_over_again(
     tell(6, story, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_a_move_hands_the_journal_over_without_a_seal() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(replicas=1, configs=DISKLESS)
@@ -207,6 +215,7 @@ def test_a_move_hands_the_journal_over_without_a_seal() -> None:
     tell(7, story, nodes=3, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_the_journal_of_a_node_that_went_away_is_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sprawl.diskless.partitions._SHORTEN_SECONDS", 1000)  # so that it deletes nothing itself
 
@@ -260,6 +269,7 @@ def test_a_journal_is_kept_while_a_record_that_names_it_may_be_under_way() -> No
     tell(15, story, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_a_compacted_diskless_topic_keeps_the_newest_value_of_each_key() -> None:
     async def story(it: TieredWorld) -> None:
         compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": "0.3", "internal.segment.bytes": "60000"}
@@ -304,6 +314,7 @@ def test_a_repeated_batch_is_known_after_all_records_went_to_the_tier() -> None:
     tell(9, story, settings=SETTINGS | {"diskless.segment.ms": "1000"})
 
 
+@pytest.mark.long
 def test_a_repeated_batch_is_known_after_its_record_was_deleted_and_another_node_leads() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(replicas=2, configs=DISKLESS)
@@ -326,6 +337,7 @@ def test_a_repeated_batch_is_known_after_its_record_was_deleted_and_another_node
     tell(16, story, nodes=3, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=DISKLESS)
@@ -345,6 +357,7 @@ def test_a_restored_cluster_has_the_records_of_the_journal() -> None:
     tell(17, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "1000"})
 
 
+@pytest.mark.long
 def test_a_restored_cluster_has_the_records_of_all_nodes_that_led_since_the_last_backup() -> None:
     """The last leader's journal begins where the tier ended when it took over. The backup does not know that end."""
 
@@ -399,6 +412,7 @@ async def holes(it: TieredWorld) -> list[tuple[int, int]]:
     return [(each.first_offset, each.last_offset + 1) for each in report.findings]
 
 
+@pytest.mark.long
 def test_a_restore_with_a_gap_is_refused_and_keeps_all_other_records_if_the_loss_is_accepted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -475,6 +489,7 @@ def test_transactions_that_were_open_when_the_cluster_was_lost_are_named_and_abo
     tell(19, story, settings=SETTINGS | {"sprawl.tier.backup.interval.ms": "1000"})
 
 
+@pytest.mark.long
 def test_a_journal_stays_short_under_load(monkeypatch: pytest.MonkeyPatch) -> None:
     """The next leader reads all of it."""
     monkeypatch.setattr("sprawl.diskless.partitions._MOST_OBJECTS", 100)

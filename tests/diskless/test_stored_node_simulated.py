@@ -40,6 +40,7 @@ async def lose_disk(it: TieredWorld) -> None:
     await it.until(lambda: member.node is not None and member.node.ready)
 
 
+@pytest.mark.long
 def test_a_node_continues_after_the_loss_of_its_whole_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_node, "_OBJECTS", 20)  # so that it stores several copies of its state
 
@@ -112,6 +113,7 @@ def test_open_transactions_go_on_after_the_loss_of_the_disk_or_end_at_their_time
     tell(16, story, settings=SETTINGS, limit=300)
 
 
+@pytest.mark.long
 def test_a_node_whose_own_copy_was_stored_without_an_answer_goes_on(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_node, "_OBJECTS", 5)
     put, puts = ObjectStore.put, 0
@@ -195,6 +197,7 @@ def test_of_two_nodes_that_start_at_once_one_serves_and_the_other_says_why(
     tell(seed, story, settings=SETTINGS, limit=60)
 
 
+@pytest.mark.long
 def test_a_node_may_start_again_if_its_successor_died_before_it_had_the_state() -> None:
     async def story(it: TieredWorld) -> None:
         await it.start(configs=TOPIC)
@@ -241,6 +244,7 @@ def test_a_node_may_start_again_if_its_cache_is_damaged(monkeypatch: pytest.Monk
     tell(22, story, settings=SETTINGS, limit=300)
 
 
+@pytest.mark.long
 def test_a_node_that_slept_deletes_nothing_of_its_successor(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_node, "_LOOK_SECONDS", 1000)  # a suspended machine's timers stand still
 

@@ -37,6 +37,7 @@ def test_generated_pages_are_current() -> None:
     assert stale() == [], "run `make docs`"
 
 
+@pytest.mark.long
 def test_the_site_builds_without_a_dead_link(tmp_path: Path) -> None:
     pytest.importorskip("material")
     done = subprocess.run(

@@ -53,6 +53,7 @@ records: st.SearchStrategy[GroupsRecord] = st.one_of(
 )
 
 
+@pytest.mark.long
 @given(records)
 def test_encoded_group_records_are_decoded_unchanged(record: GroupsRecord) -> None:
     assert decode(*encode(record)) == record

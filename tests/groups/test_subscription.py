@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ from sprawl.groups.subscription import topics_of
 from tests.groups.script import subscription
 
 
+@pytest.mark.long
 @given(st.lists(st.text(max_size=20), max_size=10), st.binary(max_size=10))
 def test_topics_are_found(topics: list[str], user_data: bytes) -> None:
     assert topics_of(subscription(topics, user_data)) == frozenset(topics)

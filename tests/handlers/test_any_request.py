@@ -6,6 +6,8 @@ import random
 from typing import Any, Final
 from uuid import UUID
 
+import pytest
+
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.message import Field, FieldType, Struct
@@ -60,6 +62,7 @@ class Author:
                 return choose([0, 0, 1, 1, 2, most, *([-1, -2, -most - 1] if signed else [])])
 
 
+@pytest.mark.long
 def test_every_request_of_every_api_is_answered() -> None:
     author, topic = Author(1), {"name": "orders", "num_partitions": 2, "replication_factor": 1}
     with guarded_broker(delegation_token_secret_key="key") as broker:

@@ -273,6 +273,7 @@ async def test_a_busy_key_is_reported_while_it_advances(tmp_path: Path) -> None:
             assert node.partitions.stuck()
 
 
+@pytest.mark.long
 async def test_a_backlog_of_many_keys_is_not_reported(tmp_path: Path) -> None:
     async with ordered(tmp_path) as node:
         await produce(node.led, *(str(number % 100) for number in range(11_000)))

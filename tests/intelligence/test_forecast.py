@@ -140,6 +140,7 @@ def test_shipped_model_is_followed_until_the_own_model_is_better(own_error: floa
     assert chosen(selection, with_shipped=True) == [winner]
 
 
+@pytest.mark.long
 def test_shipped_model_smooths_noise_and_knows_its_bounds() -> None:
     values = np.random.default_rng(2).lognormal(10, 0.2, (2000, shipped.WINDOW + 3))
     window, came = values[:, : shipped.WINDOW].copy(), values[:, -1]

@@ -125,6 +125,7 @@ async def foreseen(looking: Forecasting, after: Expectation | None) -> Expectati
     return found
 
 
+@pytest.mark.long
 def test_a_real_forecaster_that_is_killed_is_started_again_and_foresees(tmp_path: Path) -> None:
     async def story() -> None:
         runtime = Noting()

@@ -72,6 +72,7 @@ def test_shipped_model_forecasts_from_the_second_step_on() -> None:
     assert (found.upper >= found.median).all()
 
 
+@pytest.mark.long
 def test_history_that_is_handed_over_late_is_used() -> None:
     def daily_job(minute: int, _: int) -> float:
         return 900_000.0 if DAY // 2 <= minute % DAY < DAY // 2 + 60 else 1000.0
@@ -97,6 +98,7 @@ def test_node_whose_clock_is_behind_does_not_make_the_forecaster_begin_anew() ->
             foresee(forecaster, minute)
 
 
+@pytest.mark.long
 def test_time_of_day_stays_right_after_a_node_was_down() -> None:
     forecaster, now = begun(), BEGIN + 2 * DAY + DAY // 2 - 10
     tell(forecaster, range(BEGIN, now - 60, 5), 1, lambda minute, _: 9000.0 if minute % DAY >= DAY // 2 else 1000.0)
@@ -117,6 +119,7 @@ def test_trees_of_a_version_with_other_features_are_replaced() -> None:
     assert found.errors["model"] < 0.1, "the shipped model still forecasts"
 
 
+@pytest.mark.long
 def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -142,6 +145,7 @@ def test_trees_are_learnt_little_by_little_and_taken_up_by_the_next_forecaster(
         np.testing.assert_allclose(found.median, expected, rtol=0.1, atol=5000)
 
 
+@pytest.mark.long
 def test_without_lightgbm_baselines_serve_and_say_why(monkeypatch: pytest.MonkeyPatch) -> None:
     def missing() -> None:
         raise trees.TreesUnavailableError("libgomp.so.1 is missing")
@@ -247,6 +251,7 @@ def test_forecaster_without_history_learns_nothing() -> None:
     assert len(History(Grid(), 10).span) == 0
 
 
+@pytest.mark.long
 def test_more_batches_with_the_same_bytes_are_expected_to_need_more_cpu() -> None:
     def minute_report(minute: int) -> bytes:
         """Each day, partition 0 gets its bytes in single records from noon on."""

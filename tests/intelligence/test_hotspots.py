@@ -29,6 +29,7 @@ def lunch(minute: int, partition: int) -> float:
     return 900_000.0 if partition == 2 and 0 <= (minute - NOON) % DAY < 60 else 50_000.0 + 100 * partition
 
 
+@pytest.mark.long
 def test_daily_peak_is_announced_with_its_time_and_reason_and_then_counted() -> None:
     forecaster = begun()
     tell(forecaster, range(NOON - 2 * DAY - 120, NOON - 45, 5), 5, lunch)
@@ -54,6 +55,7 @@ def test_daily_peak_is_announced_with_its_time_and_reason_and_then_counted() -> 
     assert sum(said is not None for said in hot.course.said) == 7, "only forecasts that were really made"
 
 
+@pytest.mark.long
 def test_steady_noise_gets_no_warning() -> None:
     noise = np.random.default_rng(1).normal(1, 0.08, (60, 6))
     forecaster = begun()

@@ -138,6 +138,7 @@ def test_the_way_back_keeps_up_with_several_producers_who_go_on_after_the_return
     tell(story)
 
 
+@pytest.mark.long
 def test_no_batch_takes_the_offset_of_one_that_the_former_source_refuses() -> None:
     async def story(both: DistantClusters) -> None:
         await both.change("promote")
@@ -174,6 +175,7 @@ def test_a_partition_that_is_added_after_the_promotion_goes_back_once_the_source
     tell(story)
 
 
+@pytest.mark.long
 def test_a_throttled_producer_holds_up_no_other_and_gets_no_error() -> None:
     async def story(both: DistantClusters) -> None:
         quota = AlterClientQuotasRequestEntryData(

@@ -17,6 +17,7 @@ from tools.simulate.links import forward_writes, order, stored_batches
 from tools.simulated_runtime import Simulation
 
 
+@pytest.mark.long
 def test_records_written_to_a_mirror_are_at_the_source_once_and_in_order() -> None:
     with Simulation(7, strict=False) as world:
         both, passed_on = TwoClusters(world, 3), Seen()
@@ -90,6 +91,7 @@ def test_a_batch_does_not_overtake_one_that_was_refused_while_the_source_was_awa
         world.run(story(), limit=120)
 
 
+@pytest.mark.long
 def test_a_promotion_under_load_loses_and_doubles_nothing() -> None:
     with Simulation(8, strict=False) as world:
         both, passed_on = TwoClusters(world, 3), Seen()

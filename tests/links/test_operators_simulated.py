@@ -127,6 +127,7 @@ def test_topics_that_do_not_fit_are_not_copied() -> None:
     tell(story)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("away", "stale"), [(20, False), (100, True)])
 def test_a_compacted_copy_is_stale_after_a_pause_that_outlasts_tombstones(away: int, stale: bool) -> None:
     async def story(pair: Pair) -> None:
@@ -205,6 +206,7 @@ def test_copies_of_a_deleted_link_can_fail_over() -> None:
     tell(story)
 
 
+@pytest.mark.long
 def test_a_producer_from_before_the_first_link_holds_up_a_promotion_while_its_id_could_meet_another() -> None:
     async def new_id(links: ClientLinks) -> int:
         answer: Any = await (await links.any()).request(InitProducerIdRequest(transactional_id=None))
@@ -314,6 +316,7 @@ def test_the_registry_has_the_schemas_of_the_source_and_takes_new_ones_after_the
     tell(story)
 
 
+@pytest.mark.long
 def test_a_node_without_links_does_not_import_their_service() -> None:
     program = """
 import sys

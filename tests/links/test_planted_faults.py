@@ -65,6 +65,7 @@ def test_a_share_group_without_positions() -> None:
         tell(story)
 
 
+@pytest.mark.long
 def test_a_group_without_its_settings() -> None:
     async def story(pair: Pair) -> None:
         await set_setting(pair.at_source, ConfigKind.GROUP, "workers", "share.isolation.level", "read_committed")
@@ -99,6 +100,7 @@ def test_offsets_of_transactions_at_the_source() -> None:
         tell(story)
 
 
+@pytest.mark.long
 def test_a_group_without_members_is_set_back() -> None:
     async def story(pair: Pair) -> None:
         here = MovingGroup(pair.at_copy, "flink")
@@ -149,6 +151,7 @@ def test_a_setting_is_dropped(name: str, value: str) -> None:
         tell(story, topic={name: value})
 
 
+@pytest.mark.long
 def test_a_topic_never_comes() -> None:
     async def story(pair: Pair) -> None:
         await pair.follow()
@@ -198,6 +201,7 @@ def test_the_way_back_stands() -> None:
         tell(story)
 
 
+@pytest.mark.long
 def test_an_error_that_lasts_alerts_with_its_name() -> None:
     async def story(pair: Pair) -> None:
         await MovingGroup(pair.at_source).commit(40)
@@ -230,6 +234,7 @@ def test_a_new_share_group_waits_while_the_source_does_not_tell_its_start_offset
     tell(story)
 
 
+@pytest.mark.long
 def test_a_new_group_waits_for_its_topic() -> None:
     async def story(pair: Pair) -> None:
         await pair.write(pair.at_source, 100)

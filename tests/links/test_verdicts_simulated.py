@@ -338,6 +338,7 @@ def test_only_a_new_copy_ends_the_difference_of_a_mirror() -> None:
     tell(story)
 
 
+@pytest.mark.long
 def test_a_comparison_under_a_quota_finds_equal_sides_and_goes_on_after_a_restart() -> None:
     async def story(pair: Pair) -> None:
         await eventually("a leader", lambda: log_bounds(pair.at_source, TOPIC, 0))

@@ -246,6 +246,7 @@ def test_offsets_keep_their_side_through_a_restart() -> None:
     tell(story)
 
 
+@pytest.mark.long
 def test_each_of_three_nodes_adds_its_part_and_a_dead_one_is_named() -> None:
     async def story(both: TwoClusters) -> None:
         async def ask(order: str, **fields: Any) -> LinkVerification:

@@ -101,6 +101,7 @@ async def test_a_look_without_news_proposes_nothing(monkeypatch: pytest.MonkeyPa
     running.cancel()
 
 
+@pytest.mark.long
 async def test_a_controller_that_resigns_leaves_no_errors_for_the_log(caplog: pytest.LogCaptureFixture) -> None:
     def commit(_: Any) -> asyncio.Future[None]:
         done = asyncio.get_running_loop().create_future()

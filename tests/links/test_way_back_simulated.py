@@ -102,6 +102,7 @@ def tell(story: Callable[[Moved], Coroutine[Any, Any, None]], nodes: int = 1, se
         world.run(whole(), limit=120)
 
 
+@pytest.mark.long
 def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> None:
     async def story(moved: Moved) -> None:
         for cluster in (moved.copy, moved.source, moved.copy):
@@ -116,6 +117,7 @@ def test_the_former_source_gets_each_record_at_its_offset_while_nodes_die() -> N
     tell(story, nodes=3)
 
 
+@pytest.mark.long
 def test_a_batch_without_a_producer_id_goes_back_once_if_its_commit_is_late(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sprawl.links.writes.back_writer._ACK_MS", 100)
 
@@ -204,6 +206,7 @@ def test_writing_back_goes_on_if_a_batch_that_reached_only_the_former_source_is_
     tell(story)
 
 
+@pytest.mark.long
 def test_a_topic_returns_and_is_promoted_again_while_its_producer_goes_on() -> None:
     with Simulation(9, strict=False) as world:
         moved, seen = Moved(world, 3), Seen()

@@ -255,6 +255,7 @@ def histories(draw: st.DrawFn) -> list[MetadataRecord]:
     return list(History(draw).records(draw(st.integers(0, 30))))
 
 
+@pytest.mark.long
 @given(histories(), st.integers(1, 7))
 @settings(max_examples=150)
 def test_metadata_image_is_the_same_after_one_or_many_deltas(records: list[MetadataRecord], step: int) -> None:
@@ -273,6 +274,7 @@ def test_metadata_image_is_the_same_after_one_or_many_deltas(records: list[Metad
     )
 
 
+@pytest.mark.long
 @given(histories())
 @settings(max_examples=100)
 def test_a_snapshot_gives_the_image_back(records: list[MetadataRecord]) -> None:
@@ -338,6 +340,7 @@ def test_a_topic_made_again_by_the_same_name_has_no_settings_of_the_old_one() ->
     assert not apply(before, again, offset=3).config(ConfigKind.TOPIC, "t")
 
 
+@pytest.mark.long
 @given(histories(), st.integers(0, 60))
 def test_the_topics_that_changed_are_known_between_any_two_images(records: list[MetadataRecord], first: int) -> None:
     images = [EMPTY]

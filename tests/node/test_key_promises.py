@@ -76,6 +76,7 @@ async def test_a_silent_leader_is_not_taken_for_an_empty_one(tmp_path: Path, mon
         assert "It is not known" in await refusal_of_growth(api)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_joined", [False, True])
 @pytest.mark.parametrize(
     ("reset", "lag"), [("earliest", 5), ("by_duration:P36500D", 5), ("by_duration:PT0S", 0), ("latest", 0)]

@@ -93,6 +93,7 @@ def test_a_killed_node_is_fenced_within_two_seconds(seed: int) -> None:
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_a_node_whose_machine_lost_its_network_is_fenced_after_a_session(seed: int) -> None:
     """The node may as well be paused, because nothing proves that its process is gone."""
@@ -111,6 +112,7 @@ def test_a_node_whose_machine_lost_its_network_is_fenced_after_a_session(seed: i
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("of_controller", [False, True])
 def test_a_node_that_is_paused_for_less_than_a_session_is_not_fenced(of_controller: bool) -> None:
     async def trouble() -> None:
@@ -127,6 +129,7 @@ def test_a_node_that_is_paused_for_less_than_a_session_is_not_fenced(of_controll
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 def test_a_busy_node_whose_connections_were_reset_is_not_fenced() -> None:
     async def trouble() -> None:
         leader, (victim, _) = await followers(world)
@@ -170,6 +173,7 @@ def test_a_killed_controller_is_fenced_soon_after_the_next_one_is_elected() -> N
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 def test_a_node_that_only_loses_udp_is_not_fenced() -> None:
     async def trouble() -> None:
         leader, (victim, _) = await followers(world)
@@ -181,6 +185,7 @@ def test_a_node_that_only_loses_udp_is_not_fenced() -> None:
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 def test_a_node_that_gossip_accuses_is_not_fenced_while_its_heartbeats_arrive(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -200,6 +205,7 @@ def test_a_node_that_gossip_accuses_is_not_fenced_while_its_heartbeats_arrive(
         play(world, cluster, trouble)
 
 
+@pytest.mark.long
 def test_a_node_that_refuses_connections_is_not_fenced_while_its_heartbeats_arrive(
     caplog: pytest.LogCaptureFixture,
 ) -> None:

@@ -33,6 +33,8 @@ from sprawl_protocol.messages import (
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tools.simulated_runtime import NodeDownError, SimulatedNode, SimulatedRuntime, Simulation
 
+pytestmark = pytest.mark.long
+
 PORT = 9092
 TOPIC = "orders"
 CONFIG = {

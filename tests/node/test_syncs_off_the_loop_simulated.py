@@ -4,6 +4,8 @@ import asyncio
 import traceback
 from collections import Counter
 
+import pytest
+
 from sprawl.metadata.voters import state_in
 from sprawl.node.node import BrokerNode
 from sprawl.raft.raft import Raft
@@ -66,6 +68,7 @@ class SyncWatch:
         return counted
 
 
+@pytest.mark.long
 def test_logs_sync_only_in_threads_whatever_is_done_to_them(monkeypatch):
     watch = SyncWatch(monkeypatch, LogManager)
     counts = write_ahead.simulate(1)
@@ -74,6 +77,7 @@ def test_logs_sync_only_in_threads_whatever_is_done_to_them(monkeypatch):
     assert {"sync_dir", "write_atomic", "flush"} <= watch.in_threads.keys()
 
 
+@pytest.mark.long
 def test_nodes_with_faults_sync_only_in_threads(monkeypatch):
     watch = SyncWatch(monkeypatch, BrokerNode)
     outcome = simulate(

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from tools.simulate.cluster import SimulatedMember
 from tools.simulate.pairs.stage import PairedStage
 from tools.simulated_runtime import Simulation
@@ -49,6 +51,7 @@ async def break_each_task(stage: PairedStage) -> tuple[list[str], list[str]]:
     return broken, down
 
 
+@pytest.mark.long
 def test_no_task_stays_down_in_a_running_node() -> None:
     with Simulation(1, strict=False) as world:
         broken, down = world.run(break_each_task(PairedStage(world, "any")))

@@ -19,6 +19,7 @@ def monitoring_of(member: SimulatedMember) -> MonitoringFeature:
     return member.node.services.monitoring
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("topic", [None, TOPIC])
 def test_past_traffic_outlives_each_node_in_turn(topic: str | None) -> None:
     async def story() -> None:

@@ -61,6 +61,7 @@ class Watched(ClientProxy):
         return self._companion.pid
 
 
+@pytest.mark.long
 def test_a_process_that_dies_is_replaced(real: RealPlace, moto_endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
     aws_environment(monkeypatch, moto_endpoint)
     bucket = new_bucket()
@@ -81,6 +82,7 @@ def test_a_process_that_dies_is_replaced(real: RealPlace, moto_endpoint: str, mo
     real.run(scenario)
 
 
+@pytest.mark.long
 def test_a_process_that_dies_at_the_start_keeps_no_node_from_starting(
     real: RealPlace, moto_endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,6 +133,7 @@ def test_a_broken_connection_is_tried_again(real: RealPlace, monkeypatch: pytest
     real.run(scenario)
 
 
+@pytest.mark.long
 def test_cancelled_s3_request_closes_its_connection(real: RealPlace, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise it would hold a connection to the store for minutes."""
 

@@ -25,6 +25,7 @@ def test_directory(place: Place, scenario: Scenario) -> None:
     place.run(run)
 
 
+@pytest.mark.long
 def test_s3(real: RealPlace, moto_endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
     aws_environment(monkeypatch, moto_endpoint)
     bucket = new_bucket()

@@ -49,6 +49,7 @@ def test_memory_keeps_the_contract(scenario: Scenario) -> None:
     run(1, lambda runtime: _judge(scenario, ObjectStore(in_memory(runtime), runtime, POLICY)))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("backend", [in_memory, directory])
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.__name__)

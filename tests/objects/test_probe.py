@@ -205,6 +205,7 @@ def test_a_bucket_that_is_not_there(real: RealPlace, moto_endpoint: str, monkeyp
     real.run(scenario)
 
 
+@pytest.mark.long
 def test_two_prefixes_of_a_bucket_are_two_places(
     real: RealPlace, moto_endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -22,6 +22,7 @@ def test_a_url_may_name_a_profile_and_nothing_else() -> None:
             parse_url(wrong)
 
 
+@pytest.mark.long
 def test_a_profile_counts_alone(
     real: RealPlace, moto_endpoint: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -50,6 +50,7 @@ async def opened(
             await store.close()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("dialect", [R2, MINIO_2024], ids=named)
 def test_the_contract_holds(real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect) -> None:
     async def run(runtime: Runtime) -> None:
@@ -59,6 +60,7 @@ def test_the_contract_holds(real: RealPlace, monkeypatch: pytest.MonkeyPatch, di
     real.run(run, seconds=60)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("dialect", USABLE, ids=named)
 def test_a_store_that_passes_the_probe_takes_large_objects(
     real: RealPlace, monkeypatch: pytest.MonkeyPatch, dialect: Dialect
@@ -88,6 +90,7 @@ def test_a_store_without_conditional_puts_is_named_at_the_start(
     real.run(run)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("code", "error", "words"),
     [

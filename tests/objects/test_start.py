@@ -16,6 +16,8 @@ from sprawl.objects.errors import PreconditionFailed
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime.real import RealRuntime, run
 
+pytestmark = pytest.mark.long
+
 ROUNDS = 150
 
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
 from sprawl_protocol.messages import FetchRequest
 from tests.storage.conftest import TOPIC_ID
@@ -35,6 +37,7 @@ def test_many_partitions_are_named_in_several_requests_and_only_the_last_one_wai
     assert found == list(MANY)
 
 
+@pytest.mark.long
 def test_the_leader_hears_at_once_where_partitions_go_on() -> None:
     """It would send the same records again."""
     requests = begun()

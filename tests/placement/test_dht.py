@@ -89,6 +89,7 @@ def clusters(draw: st.DrawFn) -> list[Candidate]:
 topics = st.builds(lambda number: UUID(int=number), st.integers(0, 2**128 - 1))
 
 
+@pytest.mark.long
 @given(clusters(), topics, st.integers(0, 60), st.integers(1, 3))
 def test_a_proposal_is_spread_and_within_bounds(
     candidates: list[Candidate], topic: UUID, partitions: int, factor: int
@@ -118,6 +119,7 @@ def test_the_order_in_which_things_are_named_does_not_matter(
         assert rebalance(backwards, list(reversed(fewer))) == rebalance(assignments, fewer)
 
 
+@pytest.mark.long
 @given(clusters(), st.data())
 @settings(max_examples=100)
 def test_rebalance_brings_any_assignment_within_bounds_in_one_run(
@@ -136,6 +138,7 @@ def test_rebalance_brings_any_assignment_within_bounds_in_one_run(
     assert [move.leader_only for move in moves] == sorted((move.leader_only for move in moves), reverse=True)
 
 
+@pytest.mark.long
 @given(clusters(), topics, st.integers(1, 60), st.sampled_from([0.5, 1.0, 2.0]))
 def test_a_node_that_joins_and_leaves_again_leaves_the_cluster_within_bounds(
     candidates: list[Candidate], topic: UUID, partitions: int, weight: float

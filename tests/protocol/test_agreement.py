@@ -103,6 +103,7 @@ def kio_field(field: Any, value: Any) -> Any:
     return kio_plain(value)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "cls", [cls for cls in TOP_LEVEL if cls.__name__ in {name for name, _ in KIO}], ids=lambda cls: cls.__name__
 )

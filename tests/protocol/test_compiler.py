@@ -56,6 +56,7 @@ def test_compiled_and_interpreted_agree_on_any_message(which: tuple[type[Struct]
     holds(*which, Random(seed))
 
 
+@pytest.mark.long
 @settings(max_examples=300)
 @given(st.sampled_from(EVERY_VERSION), st.integers(0, 2**64), st.data())
 def test_compiled_and_interpreted_refuse_alike(which: tuple[type[Struct], int], seed: int, data: st.DataObject) -> None:

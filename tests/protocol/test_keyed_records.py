@@ -40,6 +40,7 @@ def test_keys_times_and_tombstones_are_found(records: list[Record]) -> None:
     check(records)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("widest", [100, 20_000])
 def test_many_records_are_found_too(widest: int) -> None:
     rng = random.Random(5)

@@ -103,6 +103,7 @@ def test_a_version_that_is_not_served_is_neither_parsed_nor_built(cls: type[Stru
             cls().build(version)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("which", EVERY_VERSION, ids=named)
 def test_no_message_ends_early_or_late(which: tuple[type[Struct], int]) -> None:
     cls, version = which
@@ -298,6 +299,7 @@ def no_free_allocation(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compiler, "FREE_ALLOCATION", 0)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("no_free_allocation")
 @pytest.mark.parametrize("cls", [c for c in TOP_LEVEL if CROWDS[c]], ids=lambda c: c.__name__)
 def test_no_message_takes_many_times_its_size_in_memory(cls: type[Struct]) -> None:

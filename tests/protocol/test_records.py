@@ -295,6 +295,7 @@ def test_noise_raises_nothing_but_protocol_error(noise: bytes) -> None:
             list(records_of(noise, pos))
 
 
+@pytest.mark.long
 @given(crafting.batches_of_records, st.sampled_from(list(Codec)), st.data())
 @settings(max_examples=150)
 def test_a_damaged_batch_raises_nothing_but_protocol_error(

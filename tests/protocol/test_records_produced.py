@@ -184,6 +184,7 @@ def test_producers_times_do_not_count_where_the_brokers_are_stored() -> None:
     check(build_batch([Record(0, 5, None, b""), Record(0, 2 * NOW, None, b"")]), rules)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [1, 400])
 def test_damaged_batches_are_refused_and_unusual_ones_are_stored_in_the_usual_form(count: int) -> None:
     """compat_tests/admin/test_damaged_batches.py compares the same verdicts with those of Apache Kafka."""

@@ -108,6 +108,7 @@ def test_a_vote_is_remembered_over_a_crash() -> None:
     assert world.replicas[2].raft.state.voted_id == kept.voted_id
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(150))
 def test_voters_agree_on_one_log_under_random_faults(seed: int) -> None:
     """`World` checks after every event; here events come as they like. One log at a time may be lost for good, and one

@@ -49,6 +49,7 @@ def test_a_batch_takes_the_memory_of_one_piece_and_names_records_that_are_too_la
     assert (beginning.key, beginning.value[:5], beginning.headers) == (b"key", b"heada", [("trace", b"7")])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("count", [110_000, 600_000])
 def test_a_record_with_too_many_headers_is_too_large(count):
     batch = build_batch([Record(0, 5, None, b"", [("", None)] * count)], compression=Codec.ZSTD)

@@ -114,6 +114,7 @@ def test_a_delay_topic_reads_few_batches_that_expand_much():
     assert (b"".join(read.buffers), read.next_offset) == (b"".join(batches[:3]), 15)
 
 
+@pytest.mark.long
 async def test_a_delay_topic_delivers_records_that_expand_much_and_refuses_larger_batches(tmp_path):
     async with asked(tmp_path, **QUEUES) as api:
         await api.world.create("jobs")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from sprawl_protocol.errors import ErrorCode
 from tests.api.asked import RESTRICTED, asked
 from tests.reading.producing import QUEUES, avro_record, command, framed, posted, received, register, searched, send
@@ -75,6 +77,7 @@ async def assert_read_over_http(api, order, *, is_masked):
     assert (answer["topics"][0]["may_be_outdated"], newest["topics"][0]["may_be_outdated"]) == (False, True)
 
 
+@pytest.mark.long
 async def test_every_way_reads_the_same_records(tmp_path):
     tables = f"file://{tmp_path}/tables"
     settings = {"sprawl_masked_fields": "t:value.secret", "sprawl_table_url": tables}

@@ -8,6 +8,7 @@ from random import Random
 
 import duckdb
 import pyarrow as pa
+import pytest
 from typer.testing import CliRunner
 
 from sprawl.admin import cli
@@ -35,6 +36,7 @@ async def create(api, partitions, configs):
     assert (await api.ask("POST", "/v1/topics", {"name": "t", "partitions": partitions, "configs": configs}))[0] == 201
 
 
+@pytest.mark.long
 async def test_all_readers_agree_with_a_dictionary(tmp_path):
     rng, current, number = Random(7), {}, 0
     async with asked(tmp_path / "node", log_cleaner_backoff_ms="50") as api:

@@ -28,6 +28,7 @@ def ask(node, method, path, body=None):
     return answer.status, json.loads(content or "null")
 
 
+@pytest.mark.long
 def test_no_route_holds_the_decompressed_records_of_a_topic(start):  # noqa: F811
     node = start(*(word for setting in SETTINGS for word in ("--set", setting)))
     node.wait_ready()

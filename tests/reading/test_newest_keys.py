@@ -6,6 +6,7 @@ import asyncio
 import json
 from urllib.parse import quote
 
+import pytest
 from confluent_kafka import Producer
 
 from sprawl.operations import key_search
@@ -26,6 +27,7 @@ async def values_of(api, topic, key, query=""):
     return [record["value"] for record in answer["records"]]
 
 
+@pytest.mark.long
 async def test_the_newest_record_may_be_in_any_partition(tmp_path, monkeypatch):
     monkeypatch.setattr(key_search, "_FIRST_OFFSETS", 2)
     async with asked(tmp_path) as api:
@@ -36,6 +38,7 @@ async def test_the_newest_record_may_be_in_any_partition(tmp_path, monkeypatch):
             assert await values_of(api, "t", "k") == [str(partition)]
 
 
+@pytest.mark.long
 async def test_a_key_is_the_same_in_each_version_and_form_of_its_schema(tmp_path):
     async with asked(tmp_path, **RESTRICTED, sprawl_masked_fields="t:key") as api:
         await api.world.create("t", partitions=2)
@@ -86,6 +89,7 @@ def test_keys_of_json_and_protobuf_have_one_identity_and_other_types_another():
     assert KeyIdentities(codecs).has_unmatched_fields
 
 
+@pytest.mark.long
 async def test_each_way_names_records_behind_an_open_transaction(tmp_path):
     async with asked(tmp_path, **QUEUES) as api:
         await api.world.create("t")

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 
+import pytest
+
 from sprawl.api.decoded_records import DecodedTexts, settings_of
 from sprawl.contract.topic_activity import NodeSchemaRefusal
 from sprawl.operations.record_schemas import RecordSchemas
@@ -26,6 +28,7 @@ WAYS = [
 ]
 
 
+@pytest.mark.long
 async def test_each_way_charges_the_quota_by_its_answer_and_keeps_it(tmp_path):
     async with asked(tmp_path, **QUEUES, quota_window_size_seconds="100") as api:
         await api.world.create("t")

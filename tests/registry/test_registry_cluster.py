@@ -38,6 +38,7 @@ def enum(number: int) -> dict[str, str]:
     return {"schema": json.dumps({"type": "enum", "name": f"E{number}", "symbols": ["a"]})}
 
 
+@pytest.mark.long
 def test_each_node_answers_while_the_leader_moves(cluster: Cluster) -> None:
     """A change that was in doubt is sent again, as clients do: equal schemas have one id."""
     urls = [node.schema_registry_url for node in cluster.nodes]
@@ -79,6 +80,7 @@ def test_requests_wait_for_the_next_leader_when_one_dies(cluster: Cluster) -> No
     cluster.wait_until_ready()
 
 
+@pytest.mark.long
 def test_schemas_are_there_after_a_restart(cluster: Cluster) -> None:
     url = cluster.schema_registry_url
     before = ask(url, "GET", "/schemas/ids/1")

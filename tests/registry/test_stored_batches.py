@@ -14,6 +14,7 @@ from tests.reading.producing import register, send
 MEGABYTE = 1_000_000
 
 
+@pytest.mark.long
 async def test_a_batch_that_expands_much_is_loaded_in_pieces(tmp_path, caplog):
     schema = RegisteredSchema("behind", 1, 70, "AVRO", '"long"').record()
     async with asked(tmp_path) as api:

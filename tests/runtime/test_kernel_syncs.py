@@ -88,6 +88,7 @@ def test_close_after_the_loop_has_ended(fd: int) -> None:
     syncs.close()
 
 
+@pytest.mark.long
 @linux
 def test_forgotten_runtimes_keep_no_queues(tmp_path: Path) -> None:
     """All processes of a machine share about 1024 of them."""

@@ -49,6 +49,7 @@ def echo() -> Callable[[bytes], bytes]:
     return answer
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
 async def test_it_is_killed_beyond_its_resident_memory_and_before_its_node() -> None:
     worker = await WorkerProcess.start(ECHO, 2048 * MIB, resident_bytes=200 * MIB)

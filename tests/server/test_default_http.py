@@ -40,6 +40,7 @@ class WithoutHttpOption(SprawlServer):
         return "ready in" in self.said()
 
 
+@pytest.mark.long
 def test_a_node_serves_the_console_by_default_and_needs_no_free_port_for_it(tmp_path: Path) -> None:
     with taken_port() as http_port, WithoutHttpOption(tmp_path / "taken", port=http_port - ABOVE) as node:
         assert f"no console, schema registry, SQL and metrics: 127.0.0.1:{http_port} is not available" in node.said()

@@ -29,6 +29,7 @@ def demo_port() -> int:
     return lease([*range(NEWCOMER), *range(HTTP_ABOVE, HTTP_ABOVE + NEWCOMER)])
 
 
+@pytest.mark.long
 def test_invented_past_makes_the_forecaster_expect_the_sale_at_its_time() -> None:
     topic = UUID(int=7)
     placed = [Placed("clicks", topic, index, 1, 0, (1, 2, 3), (1, 2, 3)) for index in range(5)]
@@ -52,6 +53,7 @@ def test_demo_leaves_another_broker_on_its_port_alone() -> None:
         run_demo(port, print)
 
 
+@pytest.mark.long
 async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path: Path) -> None:
     lines: list[str] = []
     async with started(tmp_path, demo_port(), lines.append) as (story, shop):
@@ -68,6 +70,7 @@ async def test_shop_loses_nothing_while_a_node_joins_and_one_is_killed(tmp_path:
     assert re.search(r"Gossip: node 4 joined.*Gossip: node [23] (suspected|died)", "\n".join(lines), re.DOTALL)
 
 
+@pytest.mark.long
 def test_ctrl_c_leaves_no_node_and_no_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     port = demo_port()

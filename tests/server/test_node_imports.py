@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 OF_FEW_NODES = {
     "aiobotocore",
     "cryptography",
@@ -24,6 +26,7 @@ def imported(*modules: str) -> set[str]:
     return set(done.stdout.split())
 
 
+@pytest.mark.long
 def test_a_node_imports_what_every_node_needs() -> None:
     modules = imported("sprawl.node.node", "sprawl.server.process", "sprawl.server.http_server")
     assert {"sprawl.node.services", "sprawl.collectors.watch"} <= modules

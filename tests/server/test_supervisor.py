@@ -354,6 +354,7 @@ def ready(port: int) -> bool:
     return run("sprawl", "status", "--http", f"127.0.0.1:{port}").returncode == 0
 
 
+@pytest.mark.long
 def test_two_real_nodes_start_and_stop(start_sprawl: Start, tmp_path: Path) -> None:
     parent = start_sprawl(nodes=2)
     parent.wait_ready()
@@ -365,6 +366,7 @@ def test_two_real_nodes_start_and_stop(start_sprawl: Start, tmp_path: Path) -> N
     assert "node-2 | " in parent.said()
 
 
+@pytest.mark.long
 def test_real_nodes_stop_cleanly_once_their_parent_was_killed(start_sprawl: Start, tmp_path: Path) -> None:
     parent = start_sprawl(nodes=2)
     parent.wait_ready()
@@ -374,6 +376,7 @@ def test_real_nodes_stop_cleanly_once_their_parent_was_killed(start_sprawl: Star
     until("the nodes end", lambda: run("sprawl", *command).returncode == 0)  # it is refused while a node is running
 
 
+@pytest.mark.long
 def test_single_node_becomes_the_first_of_several(start_sprawl: Start, tmp_path: Path) -> None:
     top = tmp_path / "data"
     single = start_sprawl()

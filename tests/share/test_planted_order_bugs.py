@@ -156,6 +156,7 @@ def test_without_a_bug_nothing_is_found(order: KeyOrderMode) -> None:
     assert not any(found_in(seed, order) for seed in range(10))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("crowded", [0, 3, 10_000])
 def test_worlds_with_few_keys_and_rare_events(monkeypatch: pytest.MonkeyPatch, crowded: int) -> None:
     """These seeds have shown faults of `batch` that the others miss. Beyond `crowded`, records wait in backlogs."""

@@ -6,6 +6,8 @@ import asyncio
 import json
 from typing import Any
 
+import pytest
+
 from sprawl.api.declarations import Caller
 from sprawl.api.sql import CallersTopics
 from sprawl.node.services import Services
@@ -48,6 +50,7 @@ async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1], [2])
 
 
+@pytest.mark.long
 def test_records_of_all_leaders_are_in_the_answer_of_any_node() -> None:
     with Simulation(seed=1) as world:
         world.run(scenario(world, SimulatedCluster(world, 3)), limit=200)

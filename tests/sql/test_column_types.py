@@ -36,6 +36,7 @@ async def agreed(
     return answers[0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("some", "others", "expression", "expected", "warning"),
     [
@@ -75,6 +76,7 @@ async def test_the_type_does_not_depend_on_the_order(
     assert [warning in text for text in report.warnings()] == ([True] if warning else [])
 
 
+@pytest.mark.long
 async def test_times_have_the_unit_of_most_in_their_column(tmp_path: Path) -> None:
     query = "SELECT list(year(a) ORDER BY a) FILTER (a IS NOT NULL) FROM orders"
     rows, report = await agreed(query, [631152000000, 44582400000, -31536000000], [86400000], tmp_path, "a timestamptz")

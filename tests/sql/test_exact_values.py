@@ -64,6 +64,7 @@ async def test_a_decimal_with_more_digits_than_a_column_is_in_rest(tmp_path: Pat
     assert warnings == ["values that fit no column are in `rest`: amount (2)"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "value", "column", "expression", "expected"),
     [
@@ -121,6 +122,7 @@ async def test_a_table_of_0_2_0_gets_its_decimals(tmp_path: Path, monkeypatch: p
     assert await answers(query, topic, tmp_path, schemas, OLD_COLUMNS) == ([[100, 144, 100, 4]], [])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("usual", [1, 3000], ids=["one by one", "together"])
 async def test_a_fraction_that_a_double_rounds_is_in_rest_too(usual: int, tmp_path: Path) -> None:
     topic = TimedTopic([])
@@ -139,6 +141,7 @@ def wide(count: int) -> dict[str, int]:
     return {f"f{number}": number for number in range(count)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "first", [{"details": wide(500)}, wide(3000), {"sender": wide(600)}, {"items": [wide(600)] * 60}], ids=range(4)
 )

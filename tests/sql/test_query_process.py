@@ -96,6 +96,7 @@ def test_errors_are_those_of_duckdb_with_the_line() -> None:
         assert "LINE " in found.reason
 
 
+@pytest.mark.long
 def test_a_query_may_take_so_much_time_and_memory() -> None:
     found = answer("SELECT count(*) FROM range(10000000000) a, range(10000000000) b", seconds=0.05)
     assert (found.is_limit, "takes longer than 0.05 s" in found.reason) == (True, True)

@@ -130,6 +130,7 @@ def in_small_container():
     return query_process.QueryProcess()
 
 
+@pytest.mark.long
 async def test_a_query_cannot_take_more_than_its_share_of_the_memory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]), prepend=os.pathsep)
     worker = await WorkerProcess.start(f"{__name__}:in_small_container", SMALL + RESERVED_BYTES, resident_bytes=SMALL)

@@ -21,6 +21,7 @@ from tools.schema_evolution import FORMATS, is_same
 SEEDS = range(3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("name", FORMATS)
 async def test_generated_versions_are_read_as_the_library_of_the_format_does(

@@ -167,6 +167,7 @@ async def test_files_older_than_the_time_of_the_query_are_not_read(tmp_path: Pat
         assert (read.table_rows, read.records) == (rows, 0)
 
 
+@pytest.mark.long
 async def test_about_as_many_records_are_read_as_the_user_wants(tmp_path: Path) -> None:
     topic = TimedTopic(range(0, 200_000, 100))
     rows, read = await answer("SELECT count(*), min(kafka.offset) FROM orders", topic, Author(), tmp_path)

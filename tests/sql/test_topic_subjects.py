@@ -45,6 +45,7 @@ async def total(shop):
     return answer["rows"][0][0]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("by_guid", [False, True], ids=["id", "guid"])
 @pytest.mark.parametrize("subject", ["orders-value", "shop.Order", "orders-shop.Order", "purchases", ":.eu:shop.Order"])
 async def test_sql_sums_a_renamed_field_of_any_subject(tmp_path, subject, by_guid):
@@ -63,6 +64,7 @@ async def test_sql_sums_a_renamed_field_of_any_subject(tmp_path, subject, by_gui
         assert await total(shop) == 6
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("named_by", ["association", "strategy", "alias"])
 async def test_old_records_follow_the_subject_that_the_topic_names(tmp_path, named_by):
     subject = "shop.Order" if named_by == "strategy" else "purchases"
@@ -77,6 +79,7 @@ async def test_old_records_follow_the_subject_that_the_topic_names(tmp_path, nam
         assert await total(shop) == 3
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("subjects", [("orders-value", "shop.Order"), ("shop.Order", "orders-value")])
 async def test_table_follows_a_type_that_moves_to_another_subject(tmp_path, subjects):
     async with shop_with(tmp_path, {"sprawl.table.mode": "auto", "sprawl.table.target.lag.ms": "1000"}) as shop:

@@ -147,6 +147,7 @@ async def lives(node: SimulatedNode, wire: Tripwire, book: Book, power: bool) ->
     await node.run(check(node.runtime, book, power))
 
 
+@pytest.mark.long
 def test_a_node_that_dies_at_any_step_of_compaction() -> None:
     """Killed, or without power, in turns."""
     steps = at_every_step(lambda at: story(at, at, power=at % 2 == 1))

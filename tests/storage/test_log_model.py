@@ -453,6 +453,7 @@ async def lives(world: Simulation, node: SimulatedNode, durability: str) -> None
         node.boot()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("durability", ["fsync", "disk", "memory"])
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_log_matches_list_model(seed: int, durability: str, monkeypatch: pytest.MonkeyPatch) -> None:

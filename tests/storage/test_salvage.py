@@ -42,6 +42,7 @@ async def check_sound_without(disk, lost):
     assert await salvage(disk) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("position", [0, 7, 10, 12, 16, 100], ids="offset offset length epoch magic record".split())
 @pytest.mark.parametrize("batch", [0, 3, 5, 11])
 async def test_only_the_damaged_batch_is_lost(disk, batch, position):

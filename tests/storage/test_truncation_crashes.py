@@ -27,6 +27,8 @@ from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
+pytestmark = pytest.mark.long
+
 TOPIC_ID = UUID(int=42)
 SETTINGS = StorageSettings(
     memory_bytes=1 << 11, disk_reserve_bytes=0, retention_check_ms=300_000, producer_expiration_ms=86_400_000

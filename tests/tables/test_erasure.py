@@ -139,6 +139,7 @@ def test_writer_cannot_commit_a_file_that_another_one_has_swept():
     tell(story)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(4))
 def test_writers_that_die_and_race_erase_the_right_rows(seed, monkeypatch):
     monkeypatch.setattr(tombstones, "_FULL_BYTES", 500)

@@ -39,6 +39,7 @@ from tools.simulate.tables import SimulatedTopic, rows_of
 from tools.simulated_runtime import Simulation
 
 
+@pytest.mark.long
 def test_a_fatal_record_is_invalid_and_all_others_have_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     convert = Converter._convert
 

@@ -148,6 +148,7 @@ def test_a_table_has_at_most_500_columns() -> None:
     assert json.loads(row["rest"])["f999"] == 999
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("value", ["1", "null"])
 def test_thousands_of_different_names_do_not_get_a_column_each(value: str) -> None:
     records = RecordColumns(values=[b'{"f%d":%s}' % (at, value.encode()) for at in range(3000)])

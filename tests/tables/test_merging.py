@@ -55,6 +55,7 @@ def test_large_files_stay_as_they_are() -> None:
     assert files_to_merge(large) == ()
 
 
+@pytest.mark.long
 def test_objects_without_a_snapshot_and_old_rows_leave_the_store() -> None:
     with Simulation(seed=1) as world:
         node = world.node("writer")
@@ -93,6 +94,7 @@ async def _two_days(runtime: Runtime) -> None:
     assert first.isdisjoint(bucket.names())
 
 
+@pytest.mark.long
 def test_a_writer_waits_shortly_until_a_table_with_many_snapshots_is_clean() -> None:
     with Simulation(seed=1) as world:
         node = world.node("writer")
@@ -172,6 +174,7 @@ def test_a_clock_that_was_ahead_keeps_no_snapshots_for_ever() -> None:
     assert [each["timestamp-ms"] // HOUR_MS for each in version.content["snapshot-log"]] == hours
 
 
+@pytest.mark.long
 def test_metadata_of_many_partitions_stays_small() -> None:
     version = TableVersion.first("lake", "id", NEW_TABLE, {}, 0)
     for number in range(300):

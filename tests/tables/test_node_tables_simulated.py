@@ -183,6 +183,7 @@ async def until_written(table: LakeTable, store: ObjectStore, expected: set[int]
     assert len(places) == len(set(places))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("story", [scenario, deletion, deletion_without_store, queries_at_once])
 def test_another_node_takes_care_of_the_table(story: Callable[..., Coroutine[Any, Any, None]]) -> None:
     bucket, faults = Bucket(), StoreFaults()

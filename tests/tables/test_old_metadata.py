@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tables.conversion import DataFile, TableMode
@@ -56,6 +58,7 @@ def test_only_the_newest_versions_stay_and_a_slow_writer_cannot_bring_one_back()
     on_a_bucket(story)
 
 
+@pytest.mark.long
 def test_manifests_leave_an_hour_after_their_snapshots() -> None:
     async def story(runtime: Runtime, bucket: Bucket, store: ObjectStore) -> None:
         table = table_in(store, runtime)

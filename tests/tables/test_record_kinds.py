@@ -14,6 +14,7 @@ from tools.record_kinds.formats import Json
 from tools.record_kinds.kinds import KINDS, KindOfRecord
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", [each for each in KINDS if type(each.format) is Json], ids=lambda kind: kind.name)
 async def test_a_table_has_the_figures_of_its_records(kind: KindOfRecord, tmp_path: Path) -> None:
     data = [kind.format.encode(kind.make(at, Random(at))) for at in range(400, 1000)]

@@ -47,6 +47,7 @@ async def test_older_snapshots_keep_their_columns(tmp_path: Path) -> None:
     assert duck().execute(f"SELECT price FROM {scan}").fetchall() == [(12,)]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("first", "then", "expected"),
     [

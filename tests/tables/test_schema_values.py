@@ -227,6 +227,7 @@ def test_numbers_that_json_lacks_are_text() -> None:
     assert row["any"] == 'fields { key: "a" value { number_value: nan } }'
 
 
+@pytest.mark.long
 def test_types_that_all_contain_each_other_take_little_time() -> None:
     """They have millions of paths."""
     numbers = range(12)

@@ -24,6 +24,7 @@ def test_each_committed_record_is_in_the_table_once(seed: int) -> None:
     assert run_world(seed) == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "bug",
     [

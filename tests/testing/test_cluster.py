@@ -105,6 +105,7 @@ def test_an_async_client_in_an_async_block() -> None:
     assert asyncio.run(story()) == [b"one"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_stopped_test_cluster_leaves_no_threads_files_or_ports(nodes: int, caplog: pytest.LogCaptureFixture) -> None:
     with Cluster():
@@ -167,6 +168,7 @@ def test_a_stopped_node_is_refused_and_comes_back_with_its_data() -> None:
         assert read(cluster, "words", 1) == [b"one"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["stop", "kill", "wipe"])
 def test_a_broker_is_lost_and_returns(three: Cluster, how: str) -> None:
     three.create_topic("words", partitions=1, replication_factor=3)
@@ -209,6 +211,7 @@ def test_a_paused_node_accepts_connections_and_does_not_answer(three: Cluster) -
     three.wait_until_ready()
 
 
+@pytest.mark.long
 def test_others_lead_what_a_paused_node_led(three: Cluster) -> None:
     three.create_topic("words", partitions=1, replication_factor=3)
     hung = three.leader("words")
@@ -220,6 +223,7 @@ def test_others_lead_what_a_paused_node_led(three: Cluster) -> None:
     assert set(three.partition("words").in_sync) == {1, 2, 3}
 
 
+@pytest.mark.long
 def test_leaders_move_where_they_are_told_to(three: Cluster) -> None:
     three.create_topic("words", partitions=1, replication_factor=2)
     before = three.partition("words")

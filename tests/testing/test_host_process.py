@@ -5,6 +5,10 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.long
+
 USE_A_CLUSTER = """
 def use_a_cluster():
     from urllib.request import urlopen

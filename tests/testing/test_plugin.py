@@ -23,6 +23,7 @@ def suite(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=100, check=False)
 
 
+@pytest.mark.long
 def test_the_example_in_the_documentation_passes(tmp_path: Path) -> None:
     for source in sorted((DOCS / "examples" / "orders").glob("*.py")):
         (tmp_path / source.name).write_text(source.read_text())
@@ -30,6 +31,7 @@ def test_the_example_in_the_documentation_passes(tmp_path: Path) -> None:
     assert "3 passed" in done.stdout, done.stdout
 
 
+@pytest.mark.long
 def test_the_pieces_of_code_in_the_documentation_pass(tmp_path: Path) -> None:
     pieces = re.findall(r"```python\n(.*?)```", (DOCS / "testing.md").read_text(), re.DOTALL)
     for number, piece in enumerate(pieces):
@@ -45,6 +47,7 @@ def test_the_documentation_has_every_setting_that_differs() -> None:
         assert row.split("|")[2].strip().strip("`") == value, key
 
 
+@pytest.mark.long
 def test_markers_add_up_and_the_nearest_wins(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "import pytest\n"
@@ -61,6 +64,7 @@ def test_markers_add_up_and_the_nearest_wins(tmp_path: Path) -> None:
     assert "2 passed" in done.stdout, done.stdout
 
 
+@pytest.mark.long
 def test_tests_share_a_cluster_and_each_has_its_topic(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nsprawl_session_nodes = 2\n")
     (tmp_path / "test_it.py").write_text(
@@ -80,6 +84,7 @@ def test_tests_share_a_cluster_and_each_has_its_topic(tmp_path: Path) -> None:
     assert "4 passed" in done.stdout, done.stdout
 
 
+@pytest.mark.long
 def test_the_shared_cluster_takes_settings_is_reset_and_shows_its_console_after_a_failure(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text(
         "[pytest]\nsprawl_session_reset = true\nsprawl_session_settings =\n  num.partitions=4\n"
@@ -111,6 +116,7 @@ def test_unused_pytest_plugin_does_not_import_broker(tmp_path: Path) -> None:
     assert "1 passed" in done.stdout, done.stdout
 
 
+@pytest.mark.long
 def test_a_cluster_that_cannot_be_is_an_error_of_its_test_alone(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "import pytest\n"
@@ -123,6 +129,7 @@ def test_a_cluster_that_cannot_be_is_an_error_of_its_test_alone(tmp_path: Path) 
     assert "num.partitions" in done.stdout
 
 
+@pytest.mark.long
 def test_the_fixtures_are_told_of(tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text("")
     assert "@pytest.mark.sprawl(nodes=1" in suite(tmp_path, "--markers").stdout

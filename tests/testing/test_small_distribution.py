@@ -9,6 +9,8 @@ import tomllib
 from importlib.metadata import packages_distributions
 from pathlib import Path
 
+import pytest
+
 TOP = Path(__file__).parents[2]
 PROGRAM = """
 import sys
@@ -39,6 +41,7 @@ def test_it_needs_the_same_versions_as_the_broker():
     assert requirements(TOP / "deploy" / "testing") <= requirements(TOP)
 
 
+@pytest.mark.long
 def test_a_cluster_needs_no_more_than_is_declared():
     left_out = dependencies(TOP) - dependencies(TOP / "deploy" / "testing")
     assert {"aiobotocore", "lightgbm", "typer"} <= left_out

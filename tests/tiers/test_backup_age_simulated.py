@@ -48,6 +48,7 @@ def test_arrival_times_are_never_too_recent_and_need_few_marks() -> None:
     assert len(arrivals._marks) < 100
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_quiet_topic_is_in_the_bucket_within_15_minutes_by_default(policy: str) -> None:
     async def story(world: TieredWorld) -> None:
@@ -71,6 +72,7 @@ def test_quiet_topic_is_in_the_bucket_within_15_minutes_by_default(policy: str) 
     tell(1, story, settings=CALM, limit=1200)
 
 
+@pytest.mark.long
 def test_small_segments_are_joined_and_cost_few_requests() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(configs=QUIET)
@@ -89,6 +91,7 @@ def test_small_segments_are_joined_and_cost_few_requests() -> None:
     tell(2, story, settings={**CALM, "sprawl.tier.backup.age.ms": "5000"}, limit=800)
 
 
+@pytest.mark.long
 def test_age_grows_while_the_store_is_away_and_is_unknown_to_a_new_leader() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(replicas=3, configs=QUIET)
@@ -129,6 +132,7 @@ def test_bucket_of_a_dead_cluster_becomes_too_old() -> None:
     tell(4, story, settings=TEN_SECONDS)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("nodes", [1, 3])
 def test_clean_stop_of_all_nodes_uploads_all_records(nodes: int) -> None:
     async def story(world: TieredWorld) -> None:
@@ -150,6 +154,7 @@ def test_clean_stop_of_all_nodes_uploads_all_records(nodes: int) -> None:
     tell(5, story, nodes=nodes)
 
 
+@pytest.mark.long
 def test_retention_by_size_counts_records_once_that_are_in_the_tier_and_in_the_active_segment() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(configs={**QUIET, "retention.bytes": "20000", "local.retention.bytes": "-2"})

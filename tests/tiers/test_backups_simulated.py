@@ -44,6 +44,7 @@ def told(found: Backup, world: TieredWorld) -> list[tuple[str, int]]:
     return [] if backed is None else [(each.segment.id, each.end_offset) for each in backed.segments]
 
 
+@pytest.mark.long
 def test_it_has_all_that_is_in_the_tier_after_leaders_came_and_went() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3)
@@ -68,6 +69,7 @@ def test_it_has_all_that_is_in_the_tier_after_leaders_came_and_went() -> None:
     tell(41, story, nodes=3, settings=OFTEN)
 
 
+@pytest.mark.long
 def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3, {"retention.bytes": "10000"})
@@ -105,6 +107,7 @@ def test_at_any_moment_of_a_bad_day_the_cluster_could_be_restored() -> None:
     tell(50, story, nodes=3, settings=OFTEN, limit=1000)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cut_off_from", ["bucket", "cluster"])
 def test_records_that_the_backup_does_not_know_are_newer_than_the_time_of_their_partition(cut_off_from: str) -> None:
     """Other sections get newer meanwhile. A replaced leader even writes its own, with the end that it knew last."""
@@ -141,6 +144,7 @@ def test_records_that_the_backup_does_not_know_are_newer_than_the_time_of_their_
     tell(48, story, nodes=3, settings=OFTEN)
 
 
+@pytest.mark.long
 def test_objects_stay_as_long_as_the_backup_speaks_of_them() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(configs={"retention.bytes": "6000"})
@@ -255,6 +259,7 @@ def test_one_that_was_removed_or_damaged_by_hand_is_written_anew() -> None:
     tell(43, story, settings=OFTEN)
 
 
+@pytest.mark.long
 def test_a_cluster_whose_bucket_was_taken_over_touches_nothing_there() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()

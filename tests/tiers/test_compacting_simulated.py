@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.tiers.catalog import SegmentState
 from tests.test_compaction_simulated import Table
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import TieredWorld, tell
+
+pytestmark = pytest.mark.long
 
 SETTINGS = {"log.cleaner.backoff.ms": "1000", "sprawl.tier.backup.interval.ms": "500"}
 CONFIGS = {

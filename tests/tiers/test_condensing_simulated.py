@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from unittest import mock
 
+import pytest
+
 from sprawl.metadata.image import TIER_TOPIC
 from sprawl.partitions.partition import Partition
 from sprawl.tiers.catalog import Catalog
@@ -33,6 +35,7 @@ def same(one: Catalog, other: Catalog) -> bool:
     )
 
 
+@pytest.mark.long
 def test_nodes_that_start_late_come_to_the_same_catalog() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3, {"retention.bytes": "8000"})

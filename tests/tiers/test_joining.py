@@ -82,6 +82,7 @@ async def until_joined(world: TieredWorld, count: int) -> None:
     await world.until(lambda: len(world.catalog().chain) <= count and world.states() == {SegmentState.COPY_FINISHED})
 
 
+@pytest.mark.long
 def test_joined_segments_have_all_records_although_leaders_die_and_the_store_fails() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3, SMALL)
@@ -102,6 +103,7 @@ def test_joined_segments_have_all_records_although_leaders_die_and_the_store_fai
     tell(1, story, nodes=3, settings=OFTEN, limit=600)
 
 
+@pytest.mark.long
 def test_aborted_transactions_stay_aborted() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3)

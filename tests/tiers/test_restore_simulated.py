@@ -125,6 +125,7 @@ def test_added_partitions_and_changed_settings_are_in_the_backup_within_seconds(
     tell(4, story, settings=RARELY)
 
 
+@pytest.mark.long
 def test_a_replaced_leader_of_the_tiers_topic_deletes_no_segments_of_its_successor() -> None:
     """It reaches the bucket and no other node, so it does not know that its own copy of the topic is outdated."""
 
@@ -145,6 +146,7 @@ def test_a_replaced_leader_of_the_tiers_topic_deletes_no_segments_of_its_success
     tell(5, story, nodes=3, settings=RARELY)
 
 
+@pytest.mark.long
 def test_restored_topic_gets_its_former_replicas_as_nodes_join() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(replicas=3)

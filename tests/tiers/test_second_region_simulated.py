@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.objects.probe import MARKER, Marker
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup_reading import read_backup
@@ -59,6 +61,7 @@ async def until_equal(world: TieredWorld) -> None:
         assert world.second_bucket.objects[name][0] == world.bucket.objects[name][0]
 
 
+@pytest.mark.long
 def test_it_has_what_the_first_has_and_loses_what_that_lost() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(configs={"retention.bytes": "12000"})
@@ -77,6 +80,7 @@ def test_it_has_what_the_first_has_and_loses_what_that_lost() -> None:
     tell(61, story, settings=SETTINGS)
 
 
+@pytest.mark.long
 def test_at_any_moment_of_a_bad_day_a_cluster_could_be_restored_from_it() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3, {"retention.bytes": "20000"})
@@ -104,6 +108,7 @@ def test_at_any_moment_of_a_bad_day_a_cluster_could_be_restored_from_it() -> Non
     tell(62, story, nodes=3, settings=SETTINGS, limit=1000)
 
 
+@pytest.mark.long
 def test_unavailable_second_region_delays_no_producer_and_reports_its_lag() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()

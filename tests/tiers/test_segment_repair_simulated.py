@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.segments import LOG, MANIFEST, object_name
 from tests.tiers.world import TieredWorld, tell
+
+pytestmark = pytest.mark.long
 
 ALL_STAYS = {"local.retention.bytes": "-1"}
 VERIFYING = {"sprawl.tier.verify.interval.ms": "10000"}

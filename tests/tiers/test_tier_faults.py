@@ -19,6 +19,7 @@ def bad_day(faults: StoreFaults) -> None:
     faults.slow = 0.1
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_tier_stays_consistent_under_node_and_store_faults(seed: int) -> None:
     async def story(world: TieredWorld) -> None:
@@ -66,6 +67,7 @@ def test_reads_through_a_bad_store_give_right_bytes_or_none(seed: int) -> None:
     tell(200 + seed, story, settings={"sprawl.tier.cache.bytes": "0"}, limit=1000)
 
 
+@pytest.mark.long
 def test_segments_of_one_partition_are_uploaded_side_by_side_and_published_in_order() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()
@@ -93,6 +95,7 @@ def test_segments_of_one_partition_are_uploaded_side_by_side_and_published_in_or
     tell(500, story, limit=1000)
 
 
+@pytest.mark.long
 def test_as_long_as_uploads_fail_one_is_tried_at_a_time() -> None:
     """Uploads behind it would be wasted."""
 
@@ -144,6 +147,7 @@ def test_bytes_that_are_damaged_in_the_bucket_are_not_served() -> None:
     tell(9, story)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_a_leader_that_slept_through_its_upload_cannot_publish_it(seed: int) -> None:
     async def story(world: TieredWorld) -> None:

@@ -77,6 +77,7 @@ def test_offsets_times_and_epochs_are_the_same_on_both_sides_of_the_seam() -> No
     tell(2, story)
 
 
+@pytest.mark.long
 def test_unavailable_object_store_delays_no_producer_and_loses_no_record() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()
@@ -119,6 +120,7 @@ def test_retention_deletes_expired_segments_from_tier() -> None:
     tell(4, story)
 
 
+@pytest.mark.long
 def test_a_deleted_topic_leaves_nothing_behind() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3)
@@ -151,6 +153,7 @@ def test_turning_the_tier_off_for_a_topic_deletes_what_it_had_there() -> None:
     tell(6, story)
 
 
+@pytest.mark.long
 def test_a_new_replica_begins_where_the_tier_ends_and_can_lead() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(2)
@@ -174,6 +177,7 @@ def test_a_new_replica_begins_where_the_tier_ends_and_can_lead() -> None:
     tell(7, story, nodes=3)
 
 
+@pytest.mark.long
 def test_objects_that_no_record_speaks_of_are_swept() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start()
@@ -240,6 +244,7 @@ def test_copying_can_be_stopped_while_reading_goes_on() -> None:
     tell(11, story)
 
 
+@pytest.mark.long
 def test_followers_keep_no_more_than_leaders_and_may_be_read() -> None:
     async def story(world: TieredWorld) -> None:
         await world.start(3)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import numpy as np
+import pytest
 
 from tools.balancer_day import chart, play
 
 
+@pytest.mark.long
 def test_leaders_move_before_a_node_would_have_too_much() -> None:
     morning = play(seed=1)
     too_much = int(np.flatnonzero((morning.alone > 1).any(axis=0))[0])

@@ -10,6 +10,7 @@ from tools.corruption.cells import FileKind, strike
 from tools.corruption.damage import FileDamage, damaged
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("kind", "damage"),
     [
@@ -28,6 +29,7 @@ def test_a_damaged_file_is_repaired_and_nothing_wrong_is_served(kind: FileKind, 
     assert outcome.repaired, outcome.message
 
 
+@pytest.mark.long
 def test_damaged_segment_without_local_copy_is_refused() -> None:
     outcome = strike(FileKind.LONE_SEGMENT, FileDamage.BIT_FLIP, 1)
     assert outcome.applies

@@ -8,6 +8,8 @@ from tools.crash_points.mutants import CRASH_MUTANTS
 from tools.crash_points.operations import OPERATIONS
 from tools.crash_points.sweep import CrashKind, sweep
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize(("seed", "operation"), list(enumerate(OPERATIONS)))
 def test_logs_survive_a_crash_at_each_step(operation, seed):

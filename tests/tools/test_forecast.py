@@ -113,6 +113,7 @@ def test_folders_within_the_directory_are_read_too(tmp_path: Path) -> None:
 # -- strict about time
 
 
+@pytest.mark.long
 def test_no_forecast_depends_on_what_comes_later() -> None:
     values = np.stack([wave(2 * 288, seed) for seed in range(3)])
     later = values.copy()
@@ -126,6 +127,7 @@ def test_no_forecast_depends_on_what_comes_later() -> None:
     assert not np.array_equal(first.median[..., changed:], second.median[..., changed:])
 
 
+@pytest.mark.long
 def test_trees_are_judged_by_what_they_said_not_by_what_was_followed_instead() -> None:
     """Otherwise a model that was replaced would return because of its substitute's errors."""
     steps = 8 * GRID.day  # the model would return on the seventh day
@@ -210,6 +212,7 @@ def test_a_series_of_which_nothing_is_known_has_no_score() -> None:
     assert scores.score(rolled_with(actual, actual), 0, np.arange(1), 288) is None
 
 
+@pytest.mark.long
 def test_hotspot_recall_is_high_for_right_forecast_and_low_for_current_load() -> None:
     rng = np.random.default_rng(1)
     load = np.tile(10 + 0.01 * np.arange(50.0)[:, None], 1200)
@@ -268,6 +271,7 @@ def test_a_partition_without_a_forecast_is_expected_to_go_on_as_it_is() -> None:
 # -- the command
 
 
+@pytest.mark.long
 def test_odd_traces_are_judged_as_far_as_they_can_be(tmp_path: Path) -> None:
     gappy = wave(3 * 288, 1)
     gappy[100:200] = gappy[500:640] = np.nan

@@ -24,6 +24,7 @@ def _quiet(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level("CRITICAL")
 
 
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:EdDSA is deprecated")
 @pytest.mark.parametrize("target", TARGETS.values(), ids=str)
 def test_a_parser_reads_an_input_or_refuses_it(target: FuzzTarget, monkeypatch: pytest.MonkeyPatch) -> None:

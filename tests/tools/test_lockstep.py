@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="the meter reads /proc")
 def test_the_meter_counts_the_steps_of_a_batch():
     command = [sys.executable, "-m", "tools.bench.lockstep", "commits", "--beside=none", "--turns=0", "--by=module"]

@@ -4,6 +4,8 @@ import pytest
 
 from tools.simulate.write_ahead import MUTANTS, first_catch, simulate
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("seed", range(4))
 def test_logs_keep_what_they_acknowledged(seed):

@@ -89,6 +89,7 @@ async def shop_with(directory: Path, configs: dict[str, str]) -> AsyncIterator[S
         yield Shop(api)
 
 
+@pytest.mark.long
 async def test_a_value_needs_an_id_of_the_topics_subject(tmp_path: Path) -> None:
     async with shop_with(tmp_path, IDS) as shop:
         assert "the registry has no schema 1" in await shop.refusal(framed(1))
@@ -265,6 +266,7 @@ async def test_validating_keys_leaves_values_validated(tmp_path: Path) -> None:
         assert "in its key" in await shop.refusal(b'{"price": 1}', key=b"1")
 
 
+@pytest.mark.long
 async def test_a_slow_pattern_ends_the_check_of_its_batch(tmp_path: Path) -> None:
     async with shop_with(tmp_path, CONTENT) as shop:
         own = await shop.register("orders-value", '{"pattern": "^(?=a)(a|aa)+$"}', "JSON")

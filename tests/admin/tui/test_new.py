@@ -48,6 +48,7 @@ async def plan(hands: Hands) -> Agree:
     return hands.app.screen
 
 
+@pytest.mark.long
 async def test_a_topic_is_made_gets_partitions_and_a_record(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="topics") as hands:
         await hands.until(lambda: "orders" in hands.keys, "topics are listed")
@@ -77,6 +78,7 @@ async def test_a_topic_is_made_gets_partitions_and_a_record(cluster: Cluster) ->
         await hands.until(lambda: hands.keys == ["mails-4@0"], "it can be read")
 
 
+@pytest.mark.long
 async def test_invalid_change_shows_error_instead_of_plan(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="topics") as hands:
         await hands.until(lambda: "orders" in hands.keys, "topics are listed")
@@ -106,6 +108,7 @@ async def test_invalid_change_shows_error_instead_of_plan(cluster: Cluster) -> N
         await hands.until(lambda: "leads already" in hands.told, "there is nothing to elect")
 
 
+@pytest.mark.long
 async def test_the_screens_change_to_another_cluster_also_from_one_that_is_gone(
     cluster: Cluster, refused_address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,6 +139,7 @@ async def test_internal_topics_come_last_and_only_present_records_count(cluster:
             await hands.press("greater_than_sign")
 
 
+@pytest.mark.long
 async def test_records_are_shown_and_written_by_schema(cluster: Cluster) -> None:
     cluster.create_topic("typed", partitions=1)
     order = {"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]}

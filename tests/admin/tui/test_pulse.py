@@ -33,6 +33,7 @@ def test_wording_of_brokers_that_are_away(listed, fenced, silent, start) -> None
     assert note.tone is Tone.BAD
 
 
+@pytest.mark.long
 async def test_a_dead_broker_is_named_and_its_finding_is_whole() -> None:
     async with Cluster(3, in_memory=True) as cluster:
         cluster.node(3).stop()

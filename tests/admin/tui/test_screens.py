@@ -59,6 +59,7 @@ async def test_from_topics_to_partitions_and_back(cluster: Cluster) -> None:
         assert len(hands.keys) > 1, "the filter goes first"
 
 
+@pytest.mark.long
 async def test_commands_are_completed_and_wrong_ones_said(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers) as hands:
         await hands.press("colon", "b", "r", "tab", "enter")
@@ -69,6 +70,7 @@ async def test_commands_are_completed_and_wrong_ones_said(cluster: Cluster) -> N
         assert hands.screen.view.name == "brokers"
 
 
+@pytest.mark.long
 async def test_screens_that_name_the_same_command_keep_apart_what_they_show(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers) as hands:
         for name in ("brokers", "ring", "topics", "tiers", "brokers"):
@@ -77,6 +79,7 @@ async def test_screens_that_name_the_same_command_keep_apart_what_they_show(clus
             assert all(len(row.cells) == len(hands.screen.view.columns) for row in hands.screen.listing.shown)
 
 
+@pytest.mark.long
 async def test_a_group_is_moved_after_its_plan_was_agreed_to(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers) as hands:
         await produce(hands, "orders", "a", "b", "c")
@@ -129,6 +132,7 @@ async def test_messages_come_in_are_opened_and_written_again(cluster: Cluster) -
         await hands.until(lambda: hands.keys == [f"clicks-0@{before + 1}"], "only what is from there on")
 
 
+@pytest.mark.long
 async def test_dead_letters_go_back_after_a_dry_run(cluster: Cluster) -> None:
     cluster.create_topic("dlq", partitions=1)
     cluster.create_topic("mails", partitions=1)
@@ -154,6 +158,7 @@ async def test_dead_letters_go_back_after_a_dry_run(cluster: Cluster) -> None:
         await hands.until(lambda: hands.keys == ["mails-0@0"], "the one under the cursor is there again")
 
 
+@pytest.mark.long
 async def test_a_setting_is_changed_once_the_broker_has_checked_it(cluster: Cluster) -> None:
     async with screens(cluster.bootstrap_servers, first="configs orders") as hands:
         await hands.until(lambda: hands.screen.looked, "the settings are there")

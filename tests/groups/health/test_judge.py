@@ -238,6 +238,7 @@ def test_one_slow_member_is_named() -> None:
     assert names(only_cause(app, VerdictKind.SLOW_MEMBER, since=MINUTE), "m2")
 
 
+@pytest.mark.long
 def test_a_group_whose_consumer_is_gone_is_warned_before_its_loss_and_told_afterwards() -> None:
     app = running(1, retention=10 * HOUR)
     app.run(10 * MINUTE)
@@ -285,6 +286,7 @@ def test_a_group_is_not_well_while_a_leader_does_not_answer() -> None:
 # Healthy applications
 
 
+@pytest.mark.long
 def test_a_nightly_job_is_idle_and_then_catches_up() -> None:
     app = Application(daily, daily, retention=2 * DAY)
     assert app.run(23 * HOUR).kind is VerdictKind.IDLE
@@ -342,6 +344,7 @@ def test_a_pause_within_the_limit_is_only_advice() -> None:
     assert not app.warnings
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("commit_every", [10, MINUTE, 10 * MINUTE])
 @pytest.mark.parametrize("more", [{}, {"chooses_partitions": True}], ids=["subscribe", "assign"])
 def test_a_day_of_uneven_traffic_raises_no_warning(commit_every: int, more: dict) -> None:

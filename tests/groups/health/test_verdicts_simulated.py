@@ -24,6 +24,8 @@ from tools.simulate.cluster import OpenNode, SimulatedCluster
 from tools.simulate.planting import Mutant, planted
 from tools.simulated_runtime import Simulation
 
+pytestmark = pytest.mark.long
+
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
     "transaction.state.log.num.partitions": "1",

@@ -95,6 +95,7 @@ def story(seed: int, durability: str, *, power: bool) -> Book:
     return book
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(8))
 def test_power_failure_never_takes_what_was_durable(seed: int) -> None:
     story(seed, "fsync", power=True)
@@ -107,6 +108,7 @@ def test_kill_never_damages_a_log(seed: int) -> None:
         assert story(seed, durability, power=False).damaged is None
 
 
+@pytest.mark.long
 def test_power_failure_never_damages_a_log() -> None:
     """Unsynced data may be torn anywhere, also before whole batches. Recovery truncates it as a torn tail."""
     for seed in range(8):
