@@ -4,4 +4,4 @@ Gossip finds nodes, the ring places partitions, the quorum stores metadata, foll
 tier keeps old ones. `docs/architecture.md` lists the packages and their permitted imports.
 """
 
-__version__ = "0.5.0"
+__version__ = "0.6.0"
