@@ -6,6 +6,7 @@ import pytest
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.topics import TopicConfig
+from sprawl.server.options import load_start
 from sprawl_protocol.errors import ApiError, ErrorCode
 from tests.controller.judged import judge
 
@@ -74,3 +75,9 @@ def test_disabling_remote_storage_requires_a_choice_for_tiered_data() -> None:
         judge({}, WITH_TIER, before=TIERED)
     judge({"remote.log.delete.on.disable": "true"}, WITH_TIER, before=TIERED)
     judge({}, WITH_TIER, before={})
+
+
+def test_one_option_turns_on_the_tier_for_new_topics():
+    config = load_start(None, [], {"bucket": "s3://a/b"}).config
+    assert (config.remote_log_storage_system_enable, config.sprawl_tier_by_default) == (True, True)
+    assert config.sprawl_tier_url == "s3://a/b"

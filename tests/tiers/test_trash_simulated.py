@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
+from uuid import UUID
 
 import pytest
 
 from sprawl.metadata.image import ConfigKind
-from sprawl.tiers.segments import ROOT
-from sprawl.tiers.trash import TRASH
+from sprawl.tiers.segments import LOG, ROOT
+from sprawl.tiers.trash import TRASH, TrashNote
 from sprawl.tiers.trash_reading import read_trash, trash_rows, trashed_batches
 from sprawl.tiers.verify_bucket import verify
-from sprawl_protocol.records import records_of
+from sprawl_protocol.records import Record, build_batch, read_header, records_of
 from tests.tiers.test_restore_simulated import lose_disk_and_restore, write
 from tests.tiers.world import tell
 from tools.simulate.clients import TOPIC
@@ -107,3 +108,19 @@ def test_records_of_a_mistaken_compaction_come_back():
         assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
 
     tell(4, story, settings=WITH_TRASH)
+
+
+def test_only_committed_transactions_come_back_also_if_their_markers_are_elsewhere():
+    async def story(world):
+        batches = [
+            build_batch(
+                [Record(0, 0, None, b"%d" % offset)], base_offset=offset, producer_id=7 + offset % 2, transactional=True
+            )
+            for offset in range(4)
+        ]
+        note = TrashNote(UUID(int=1), 0, 0, "id", 0, "retention", 1, 0, 0, 0, end_offset=4, aborted=((8, 1, 9),))
+        await world.store.put(note.name + LOG, b"".join(batches))
+        back = [read_header(batch) async for batch in trashed_batches(world.store, [note])]
+        assert [(header.base_offset, header.is_transactional) for header in back] == [(0, False), (2, False)]
+
+    tell(5, story)
