@@ -194,7 +194,10 @@ def former_objects_kept(watch: WatchedNode) -> Conditions:
     if rows := [row for listed in kept.values() for row in listed]:
         count, contents = sum(row.objects for row in rows), sorted({row.content for row in rows})
         cause = f"{count} objects of the former cluster are kept in {' and '.join(kept)}, from {some_names(contents)}"
-        command = f"sprawl-admin tier release --from {shlex.quote(next(iter(kept)))}"
+        config, first = watch.services.config, watch.services.tier_store
+        in_first = first is not None and first.url in kept  # the name of a store may include its endpoint
+        url = config.sprawl_tier_url if in_first else config.sprawl_tier_replica_url
+        command = f"sprawl-admin tier release --from {shlex.quote(url or next(iter(kept)))}"
         yield ActiveCondition(THIS_NODE, count, cause, "save what you need, then release them", command)
 
 

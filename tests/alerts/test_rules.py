@@ -51,7 +51,11 @@ def filling(days, *, has_lasted):
 
 
 def kept(*rows):
-    return {"services.tiers.service.former": {"s3://bucket": SimpleNamespace(listed=rows)}}
+    return {
+        "services.tier_store": None,
+        "services.config.sprawl_tier_replica_url": "s3://second",
+        "services.tiers.service.former": {"s3://bucket": SimpleNamespace(listed=rows)},
+    }
 
 
 LEADERLESS = {"cluster.leaderless()": [SimpleNamespace(replicas=(3,))] * 2, "cluster.lost()": (3, 4)}
