@@ -91,7 +91,7 @@ class SchemaClients(Workload):
         asked = RestRequest(method, path, body="" if body is None else json.dumps(body))
         while True:
             member = self._runtime.rng.choice(list(self._cluster.members.values()))
-            services = member.node.services if member.up and member.node is not None else None
+            services = member.node.services if member.ready and member.node is not None else None
             if services is not None:
                 try:
                     async with asyncio.timeout(self._runtime.rng.choice(PATIENCES_MS) / 1000):
