@@ -74,6 +74,8 @@ class HttpServer:
         self._environment = environment if _wants_otel(environment) else {}
         self._chart_defaults = environment.get("POD_DEFAULTS", "")
         self._services: Services | None = None
+        self._started: Services | None = None
+        """None until the node serves clients. Before that, its metadata may lack topics and ACLs."""
         self._logins: HttpLogins
         """Exists with the services. No request gets that far before."""
         self._tls: ListenerTls | None = None
@@ -103,7 +105,7 @@ class HttpServer:
                 config.http,
                 RegistryHttp(self._registry, self._identify),
                 RegistryHttp(self._used_registry, self._identify, prefix="/v1/schema-registry"),
-                TablesHttp(lambda: self._services, self._identify, lambda request: self._logins.token(request)),
+                TablesHttp(lambda: self._started, self._identify, lambda request: self._logins.token(request)),
                 self.service,
                 needs_login=config.http_needs_login,
             )
@@ -172,6 +174,7 @@ class HttpServer:
     async def start(self) -> None:
         """Starts the API, the registry's own port and the monitoring, once clients are served. Raises `ConfigError`,
         `OSError`."""
+        self._started = self._services
         otel = _otel(self._node, self._config, self._runtime, self._environment) if self._environment else None
         if self.service is not None and self._services is not None:
             if self._schema_registry():  # its address must be right
@@ -200,16 +203,16 @@ class HttpServer:
         log.info("schema registry on %s://%s", "https" if where.encrypted else "http", address(where.host, port))
 
     def _registry(self) -> RegistryService | None:
-        return None if self._services is None else self._services.registry.service
+        return None if self._started is None else self._started.registry.service
 
     def _used_registry(self) -> AnyRegistry | None:
         """Returns the registry whose schemas the records of this cluster have."""
-        if self._services is None or not self._schema_registry():
+        if self._started is None or not self._schema_registry():
             return self._registry()
         if self._outside_registry is None:
             from sprawl.server.outside_registry import OutsideRegistry
 
-            metadata = self._services.metadata
+            metadata = self._started.metadata
             self._outside_registry = OutsideRegistry(
                 self._schema_registry(), self._runtime, metadata.authorizer, metadata.audit.done
             )

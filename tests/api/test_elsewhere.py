@@ -140,7 +140,10 @@ async def test_the_http_side_answers_once_the_node_serves(tmp_path: Path) -> Non
     try:
         assert (await get("/v1/cluster")).startswith(b"HTTP/1.1 503")
         await node.start()
+        for path in ("/schemas/ids/1", "/v1/schema-registry/schemas/ids/1"):
+            assert (await get(path)).startswith(b"HTTP/1.1 503"), "a starting node must not deny that a schema exists"
         await side.start()
+        assert (await get("/schemas/ids/1")).startswith(b"HTTP/1.1 404")
         answer = await get("/v1/cluster")
         assert answer.startswith(b"HTTP/1.1 200")
         assert json.loads(answer.partition(b"\r\n\r\n")[2])["brokers"] == 1
