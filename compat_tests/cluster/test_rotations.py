@@ -140,7 +140,7 @@ def test_the_secret_changes_as_the_doctor_says(secured):
     *_, create, add, doctor, remove = blocks_of("leaked-credential.md")
 
     def until_doctor_says(words):
-        until(words, lambda: words in secured.run(doctor, exit_codes=(0, 7)), pause=2)
+        until(words, lambda: words in secured.run(f"{doctor.strip()} -o table", exit_codes=(0, 7)), pause=2)
 
     secured.run(f"{create} tee a/new.secret b/new.secret c/new.secret < new.secret")
     first, *others = secured.nodes

@@ -21,6 +21,7 @@ from sprawl.contract.restore import RestoredPartitionRow, RestoreReport
 from sprawl.operations.doctor.checks import CHECKS, RESTART_CHECKS, is_well
 from sprawl.operations.doctor.examination import examine, examine_stop
 from sprawl.operations.doctor.incidents import incidents_of
+from sprawl.operations.doctor.secret import SECRET_CHANGED
 from sprawl.operations.errors import UNHEALTHY, USAGE
 from sprawl.operations.listings import describe_cluster
 
@@ -113,7 +114,8 @@ def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
         typer.echo(f"  next: {visible(incident.remedy)}")
         typer.echo(f"  page: {incident.docs}\n")
     for finding in findings:
-        if finding.check in (DoctorCheck.MACHINES, DoctorCheck.LOAD, DoctorCheck.BACKUP) and finding.level is Level.OK:
+        has_figures = finding.check in (DoctorCheck.MACHINES, DoctorCheck.LOAD, DoctorCheck.BACKUP)
+        if finding.level is Level.OK and (has_figures or finding.kind == SECRET_CHANGED.name):
             typer.echo(f"{visible(finding.title)}: {visible(finding.cause)}")
     checked = {finding.check for finding in findings}
     not_concerned = {DoctorCheck.BACKUP} if DoctorCheck.ALERTS in checked else set()  # with HTTP: no cloud tier
