@@ -27,5 +27,5 @@ MUTANTS: Final = (
     _of_secret("secret-cuts-all-connections", f"{_FEATURE}._renew_sessions", "set(answers.rows())", "set()"),
     _of_secret("links-keep-old-secret", f"{_FEATURE}._records", "self.link_secrets().resealed(settings)", "{}"),
     _of_addresses("moved-node-tells-nobody", f"{_SEARCH}.run", "has_moved or is_lasting", "False"),
-    _of_addresses("only-one-address-is-tried", f"{_SEARCH}._find", "len(known) < 2", "True"),
+    _of_addresses("only-one-address-is-tried", f"{_SEARCH}._find", "len(known) < 2", "True", world={"workloads": ()}),
 )

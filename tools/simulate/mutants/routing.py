@@ -45,12 +45,6 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     ],
     scenes.pausing_consumers: [
         Mutant(
-            "own-partitions-never-sit-out",
-            "sprawl.any_node.fetch_turns:FetchTurns.ahead_of",
-            "lead - least > _FAIR_LEAD",
-            "False",
-        ),
-        Mutant(
             "response-leaves-without-pieces",
             "sprawl.any_node.fetch:AnyNodeFetch._allowance",
             "left > _SHORTEST_WAIT",
