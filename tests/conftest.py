@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from sprawl.runtime import collector
 from tools.harness.sprawl_server import SprawlServer
@@ -27,6 +28,10 @@ settings.register_profile(
 )
 settings.register_profile("same-examples", settings.get_profile("search"), derandomize=True, database=None)
 settings.load_profile(os.environ.get("HYPOTHESIS_PROFILE", "same-examples"))
+if settings().derandomize:
+    # Hypothesis also draws the constants of all imported modules. These depend on the earlier tests of a worker, and
+    # their search takes five seconds. It has no setting for that.
+    providers._get_local_constants = lambda: providers._local_constants
 
 
 @pytest.hookimpl(wrapper=True)

@@ -19,6 +19,8 @@ import pytest
 
 from tools.harness.sprawl_server import SprawlServer
 
+pytestmark = pytest.mark.long
+
 TOP = Path(__file__).parents[1]
 TIMEOUT = 110
 
@@ -48,7 +50,6 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
     return {"sdist": out / name, "source": source, "wheel": out / wheel}
 
 
-@pytest.mark.long
 def test_the_wheel_has_both_packages_and_the_files_of_services(built: dict[str, Path]) -> None:
     with zipfile.ZipFile(built["wheel"]) as wheel:
         names = wheel.namelist()
@@ -96,7 +97,6 @@ def installed(built: dict[str, Path], tmp_path_factory: pytest.TempPathFactory) 
     return home / "bin"
 
 
-@pytest.mark.long
 def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path, tmp_path: Path) -> None:
     assert run(installed / "sprawl", "--version", cwd=tmp_path).endswith(", not compiled\n")
     run(installed / "sprawl", "format", "--data-dir", tmp_path / "data", cwd=tmp_path)
@@ -111,7 +111,6 @@ def test_a_node_and_its_administration_run_outside_the_checkout(installed: Path,
         assert node.stop() == 0
 
 
-@pytest.mark.long
 def test_the_pytest_plugin_comes_with_the_wheel(installed: Path, tmp_path: Path) -> None:
     (tmp_path / "test_it.py").write_text(
         "import sprawl\n"

@@ -9,6 +9,8 @@ import ast
 import random
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parent.parent
 EXEMPT = ("sprawl/runtime/", "sprawl/admin/", "sprawl/testing/")
 
@@ -136,6 +138,7 @@ def _dotted(node: ast.expr, names: dict[str, str]) -> str | None:
     return ".".join([names[node.id], *reversed(parts)])
 
 
+@pytest.mark.long
 def test_only_the_runtime_touches_the_outside_world() -> None:
     broken: list[str] = []
     for file in sorted((ROOT / "sprawl").rglob("*.py")):

@@ -20,7 +20,7 @@ from confluent_kafka import Producer
 
 from sprawl.testing.settings import ReservedPort
 
-pytestmark = pytest.mark.timeout(200)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
 
 DOCKER = Path(__file__).parents[2] / "deploy" / "docker"
 STEPS = "/etc/confluent/docker"

@@ -9,8 +9,6 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Producer
 
-from tests.test_start import start  # noqa: F401 - a fixture
-
 pytestmark = [pytest.mark.skipif(not Path("/proc/self").exists(), reason="needs /proc")]
 
 MOST_MEGABYTES = 256
@@ -18,23 +16,23 @@ SETTINGS = ("share.coordinator.state.topic.num.partitions=1", "offsets.topic.num
 
 
 def ask(node, method, path, body=None):
-    connection = http.client.HTTPConnection("127.0.0.1", node.http, timeout=300)
+    connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=300)
     connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
     answer = connection.getresponse()
     content = answer.read()
     connection.close()
-    status = Path(f"/proc/{node.child.pid}/status").read_text()
+    status = Path(f"/proc/{node.pid}/status").read_text()
     assert int(status.partition("VmHWM:")[2].split()[0]) // 1024 < MOST_MEGABYTES, path
     return answer.status, json.loads(content or "null")
 
 
 @pytest.mark.long
-def test_no_route_holds_the_decompressed_records_of_a_topic(start):  # noqa: F811
-    node = start(*(word for setting in SETTINGS for word in ("--set", setting)))
+def test_no_route_holds_the_decompressed_records_of_a_topic(start_sprawl):
+    node = start_sprawl(*(word for setting in SETTINGS for word in ("--set", setting)))
     node.wait_ready()
     assert ask(node, "POST", "/v1/topics", {"name": "t", "partitions": 3})[0] < 300
     settings = {"compression.type": "zstd", "message.max.bytes": 200_000_000, "batch.size": 50_000_000}
-    producer = Producer({"bootstrap.servers": f"127.0.0.1:{node.kafka}", **settings})
+    producer = Producer({"bootstrap.servers": node.bootstrap, **settings})
     document = b"a" * 500_000
     for number in range(600):
         producer.produce("t", document, b"k", number % 2)

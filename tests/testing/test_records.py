@@ -10,7 +10,7 @@ from kafka.partitioner import murmur2
 
 from sprawl.testing import Cluster, NotReadyError, RefusedError
 
-pytestmark = pytest.mark.timeout(200)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(200)]
 
 
 @pytest.fixture(scope="module")

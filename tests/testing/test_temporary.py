@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 from sprawl.server.commands import app
 from tools.harness.waiting import until
 
-pytestmark = pytest.mark.timeout(300)
+pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]
 
 START = [sys.executable, "-m", "sprawl.server.cli", "start", "--temporary"]
 
@@ -135,7 +135,6 @@ def test_a_wrong_request_is_refused_with_its_cause(control, path, body, status, 
     assert control("GET", "/faults") == (200, [])
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("killed", ["parent", "cluster"])
 def test_nothing_is_left_after_a_sigkill(killed):
     with subprocess.Popen(["sh", "-c", '"$@" & wait', "sh", *START], stdout=subprocess.PIPE) as parent:
@@ -153,7 +152,6 @@ def test_flags_that_a_temporary_cluster_cannot_follow_are_refused(flags, monkeyp
     assert (done.exit_code, "--temporary" in done.output) == (2, True)
 
 
-@pytest.mark.long
 def test_a_wrong_setting_ends_the_start():
     done = subprocess.run([*START, "--set", "num.partitions=0"], capture_output=True, text=True)
     assert (done.returncode, done.stdout, "num.partitions" in done.stderr) == (2, "", True), done.stderr

@@ -49,6 +49,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.records import headers, records_of
 from tests.test_reassignment_simulated import Operator
+from tools.harness.waiting import eventually
 from tools.simulate.clients import TOPIC, Seen, SimulatedProducer, check, read_whole
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 from tools.simulate.objects import Bucket, Faulty, InMemory, StoreFaults
@@ -219,8 +220,7 @@ class TieredWorld:
         return node.services.tiers.service
 
     async def until(self, holds: Callable[[], bool]) -> None:
-        while not holds():
-            await asyncio.sleep(0.1)
+        await eventually(holds)
 
     def catalog(self) -> Catalog:
         """Returns the leader's catalog; an empty one while there is no leader."""

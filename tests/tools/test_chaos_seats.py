@@ -29,6 +29,7 @@ _SILENT = [sys.executable, "-c", "import sys; print('{}', flush=True); sys.stdin
 
 
 pytestmark = [
+    pytest.mark.long,
     pytest.mark.skipif(sys.platform != "linux", reason="threads are looked at in Linux's /proc"),
 ]
 

@@ -123,6 +123,7 @@ def test_paces_keep_the_average_length_of_worlds():
     assert sum(pace.share * pace.stretch for pace in PACES.values()) == pytest.approx(1, rel=0.05)
 
 
+@pytest.mark.long
 def test_the_same_seed_takes_the_same_course_whatever_was_simulated_before():
     first, _, second = (simulate(WorldPlan("faults", seed, 1, ["offsets"], SMALL)) for seed in (2, 5, 2))
     assert (first.digest, first.events) == (second.digest, second.events)

@@ -12,6 +12,8 @@ from tools.harness.sprawl_server import SprawlServer
 from tools.schema_evolution import FORMATS, is_same
 from tools.sql_answers import ComparedKind, ComparedNode, kinds
 
+pytestmark = pytest.mark.long
+
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ComparedNode]:
@@ -22,7 +24,6 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ComparedNode]:
         yield compared
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("kind", kinds(), ids=lambda kind: kind.name)
 def test_answers_are_those_that_python_computes(node: ComparedNode, kind: ComparedKind) -> None:
     assert node.differences(kind, records=750) == []
@@ -33,7 +34,6 @@ def test_versions_that_the_registry_accepts_are_read_by_the_newest_one(node: Com
     assert node.differences_of_versions(f"{name}-versions", FORMATS[name](random.Random(7)), versions=4) == []
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(("cell", "judged"), [(None, 0), (1, True), ("1", 2), ({"a": 1}, {"b": 1}), ([1], [1, 1])])
 def test_the_comparison_notices_a_difference(cell: object, judged: object) -> None:
     assert not is_same(cell, judged)
