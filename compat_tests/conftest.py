@@ -31,6 +31,7 @@ _TOGETHER = {
 }
 """Groups of tests that need the same JVM, Apache Kafka or cluster, by the beginning of their path."""
 _FIRST = (
+    *("cluster/test_rotations.py", "programs/test_pauses.py"),
     *("chaos/test_short_run.py", "cluster/test_failures.py", "cluster/test_upgrade.py", "clients", "java", "streams"),
     *("console/test_console.py", "tiers/test_second_region.py", "tiers/test_restore_cluster.py", "kafka"),
     *(
@@ -40,7 +41,7 @@ _FIRST = (
         "cluster/test_scaling.py",
         "objects/test_refusals.py",
     ),
-    *("tiers/test_refusals.py", "formats/test_stored_formats.py", "confluent/test_kill_nine.py", "node", "sarama"),
+    *("tiers/test_refusals.py", "confluent/test_kill_nine.py", "node", "sarama"),
     *("cluster/test_one_machine.py", "compaction/test_compacted_topics.py", "raw/test_bad_input.py"),
 )
 """The longest groups. One that began last would keep one process busy while the others have nothing to do."""

@@ -21,7 +21,14 @@ from tools.stored_state import check_login, read_committed, read_state
 
 HERE = Path(__file__).parent
 FORMATS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())
-NEWEST_IS_QUICK = [*(pytest.param(name, marks=pytest.mark.long) for name in FORMATS[:-1]), FORMATS[-1]]
+
+
+def each_format(*quick: str) -> pytest.MarkDecorator:
+    """The tests share nothing, so each format may run in another process."""
+    marks = {
+        name: [pytest.mark.xdist_group(f"format {name}"), *[pytest.mark.long] * (name not in quick)] for name in FORMATS
+    }
+    return pytest.mark.parametrize("written", [pytest.param(name, marks=marks[name]) for name in FORMATS])
 
 
 def unpacked(archive: Path, to: Path) -> dict:
@@ -39,7 +46,7 @@ def opens_whole(server: StoredNodes, expected: dict) -> None:
     assert read(bootstrap) == expected
 
 
-@pytest.mark.parametrize("written", FORMATS)
+@each_format(FORMATS[0], FORMATS[-1])
 def test_a_stopped_node_and_its_bucket_open_whole(written: str, tmp_path: Path, moto_endpoint: str) -> None:
     expected = unpacked(HERE / written / "node.tar.xz", tmp_path)
     fill_bucket(client_of(moto_endpoint, USER, SECRET), BUCKET, tmp_path / "bucket")
@@ -49,7 +56,7 @@ def test_a_stopped_node_and_its_bucket_open_whole(written: str, tmp_path: Path, 
         opens_whole(server, expected)
 
 
-@pytest.mark.parametrize("written", NEWEST_IS_QUICK)
+@each_format()
 def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, moto_endpoint: str) -> None:
     expected = unpacked(HERE / written / "node.tar.xz", tmp_path)
     fill_bucket(client_of(moto_endpoint, USER, SECRET), BUCKET, tmp_path / "bucket")
@@ -68,7 +75,7 @@ def test_a_cluster_is_restored_from_its_bucket(written: str, tmp_path: Path, mot
     assert not told.get("diskless-0", {}).get("missing")
 
 
-@pytest.mark.parametrize("written", NEWEST_IS_QUICK)
+@each_format(FORMATS[-1])
 def test_three_killed_nodes_open_whole(written: str, tmp_path: Path) -> None:
     expected = unpacked(HERE / written / "cluster.tar.xz", tmp_path)
     with StoredNodes(tmp_path / "cluster", 3, expected.pop("settings"), {}) as server:
