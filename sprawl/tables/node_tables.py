@@ -140,10 +140,9 @@ class NodeTables:
 
     def _tables_of(self, image: MetadataImage) -> dict[_WantedTable, int]:
         """Returns the tables of all topics, and the nodes that write them."""
+        broker = self._config()
         return {
-            _wanted(topic, while_unconfirmed(own.in_force(self._config()), own, self._config())): topic.partitions[
-                0
-            ].leader
+            _wanted(topic, while_unconfirmed(own.in_force(broker), own, broker)): topic.partitions[0].leader
             for topic, own in topics_with_tables(image)
         }
 
