@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Final, TypeVar
 
@@ -127,7 +128,7 @@ class PauseStory(OperatorWorld):
         return await eventually(ask, _PATIENCE_SECONDS)
 
 
-class _CarelessMember:
+class _CarelessMember(ABC):
     """Reads one record after each heartbeat. Keeps sending the commit that it made in the last pause."""
 
     def __init__(self, world: PauseStory) -> None:
@@ -138,8 +139,8 @@ class _CarelessMember:
         self._owns = False
         self._position: int | None = None
 
-    async def _beat(self) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    async def _beat(self) -> None: ...
 
     async def run(self) -> None:
         world = self._world
