@@ -10,7 +10,6 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime
 from typing import Final
 
 from sprawl.config.identity import LOCK_FILE, STATE_FILE
@@ -26,6 +25,7 @@ from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefu
 from sprawl.operations.restored_groups import RestoredGroups, restore_groups
 from sprawl.registry.state import highest_schema_id
 from sprawl.runtime import Runtime
+from sprawl.runtime.durations import moment_text
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup
 from sprawl.tiers.backup_reading import Backup, newest_backed_cluster, read_backup
@@ -253,7 +253,7 @@ def _state_row(item: StateItem, plan: RestorePlan) -> RestoredStateRow:
 
 
 def _time_text(time_ms: int | None) -> str | None:
-    return None if time_ms is None else datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
+    return None if time_ms is None else moment_text(time_ms)
 
 
 def _row(

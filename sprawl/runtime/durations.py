@@ -1,6 +1,8 @@
-"""Writes durations for the sentences of alerts, findings and errors. The console's `duration` has the same steps."""
+"""Writes durations and moments for alerts, findings and errors. The console's `duration` has the same steps."""
 
 from __future__ import annotations
+
+from datetime import UTC, datetime
 
 
 def duration_text(seconds: float) -> str:
@@ -9,3 +11,8 @@ def duration_text(seconds: float) -> str:
         if seconds >= 2 * unit:
             return f"{seconds / unit:,.0f} {name}"
     return f"{seconds:.0f} s"
+
+
+def moment_text(time_ms: int) -> str:
+    """Returns a time such as `2026-01-31T08:00:00+00:00`."""
+    return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()

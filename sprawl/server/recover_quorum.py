@@ -7,7 +7,6 @@ from asyncio.tasks import sleep
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AsyncExitStack, closing, suppress
-from datetime import UTC, datetime
 
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.identity import SECRET_FILE, secrets_in
@@ -18,6 +17,7 @@ from sprawl.objects.errors import StoreError
 from sprawl.objects.opening import OpenStore, open_store_here
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
+from sprawl.runtime.durations import moment_text
 from sprawl.runtime.real import RealRuntime, run
 from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.server.data_directory import directories_of_machine, private_files
@@ -108,7 +108,7 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
         yield "  your transactions write together, and produce the missing records again."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
-    heard = datetime.fromtimestamp(plan.heard_ms // 1000, UTC).isoformat() if plan.heard_ms else "an unknown time"
+    heard = moment_text(plan.heard_ms) if plan.heard_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."
     yield f"This machine last heard a controller at {heard}. All that came later is unknown."
     yield "  If the other machines went on, their later records, offsets, schemas, topics and settings may be lost,"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from datetime import UTC, datetime
 from functools import partial
 from typing import Final
 
@@ -14,6 +13,7 @@ from crc32c import crc32c
 
 from sprawl.contract.stamps import DirectoryPast, DirectoryStamp, ShownPast
 from sprawl.runtime import Runtime
+from sprawl.runtime.durations import moment_text
 
 log = logging.getLogger(__name__)
 
@@ -84,8 +84,8 @@ class DirectoryStamps:
         """Returns False, and stops the node, if this directory lacks the stamp that a witness has of it."""
         if stamp is None or self.past.has(stamp):
             return True
-        own = f"is from {_time_of(self.past.stamps[-1])}" if self.past.stamps else "is older"
-        self.on_stale(f"{witness} knows its state of {_time_of(stamp)}, and this copy {own}")
+        own = f"is from {moment_text(self.past.stamps[-1].time_ms)}" if self.past.stamps else "is older"
+        self.on_stale(f"{witness} knows its state of {moment_text(stamp.time_ms)}, and this copy {own}")
         return False
 
     def witness(self, shown: ShownPast) -> DirectoryStamp | None:
@@ -142,7 +142,3 @@ class DirectoryStamps:
         self._stored = wanted
         self._stamped_progress = progress
         self.newest = wanted.past.stamps[-1]
-
-
-def _time_of(stamp: DirectoryStamp) -> str:
-    return datetime.fromtimestamp(stamp.time_ms // 1000, UTC).isoformat()

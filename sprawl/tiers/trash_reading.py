@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable
-from datetime import UTC, datetime
 from itertools import pairwise
 from operator import attrgetter
 from uuid import UUID
@@ -14,6 +13,7 @@ from sprawl.contract.tiers import TrashedRecords
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.runtime import Buffer
+from sprawl.runtime.durations import moment_text
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.tiers.restore_moment import whole_batches
 from sprawl.tiers.segments import LOG
@@ -43,15 +43,11 @@ def trash_rows(notes: Iterable[TrashNote]) -> list[TrashedRecords]:
             last_offset=max((note.end_offset - 1 for note in segments if note.end_offset), default=None),
             segments=len(segments),
             bytes=sum(note.size for note in segments),
-            first_expiry=_time_text(min(note.until_ms for note in segments)),
-            last_expiry=_time_text(max(note.until_ms for note in segments)),
+            first_expiry=moment_text(min(note.until_ms for note in segments)),
+            last_expiry=moment_text(max(note.until_ms for note in segments)),
         )
         for (topic, topic_id, partition, reason), segments in sorted(alike.items())
     ]
-
-
-def _time_text(time_ms: int) -> str:
-    return datetime.fromtimestamp(time_ms // 1000, UTC).isoformat()
 
 
 async def trashed_batches(store: ObjectStore, notes: Iterable[TrashNote]) -> AsyncIterator[Buffer]:

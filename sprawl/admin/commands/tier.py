@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Annotated, Final
@@ -30,6 +29,7 @@ from sprawl.contract.topics import TopicTiers
 from sprawl.operations.configs import setting_of
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.tiered import list_tiered, topic_tiers
+from sprawl.runtime.durations import moment_text
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -234,7 +234,7 @@ def _summary(url: str, report: BucketReport) -> BucketSummary:
     return BucketSummary(
         url=url,
         cluster_id=backup.cluster_id,
-        backup_written=datetime.fromtimestamp(backup.time_ms / 1000, UTC).isoformat(timespec="seconds"),
+        backup_written=moment_text(backup.time_ms),
         age_seconds=None if report.age_seconds is None else math.ceil(report.age_seconds),
         topics_without_backup=backup.left_out,
         segments=report.segments,
