@@ -39,8 +39,7 @@ class QueryProcesses:
                 is_limit=True,
             ) from None
         try:
-            if self._ending is not None:
-                self._ending.cancel()
+            self._keep_idle()
             worker = await self._next()
             self._busy.add(worker)
             conversation = Conversation(worker, self.memory_bytes)
@@ -52,9 +51,14 @@ class QueryProcesses:
                     await worker.stop()
                 else:
                     self._idle.append(worker)
+                    self._keep_idle()
                     self._ending = asyncio.create_task(self._end_later(), name="end of idle queries")
         finally:
             self._free.release()
+
+    def _keep_idle(self) -> None:
+        if self._ending is not None:
+            self._ending.cancel()
 
     async def _next(self) -> Worker:
         """The system may have ended an idle process meanwhile. Raises `OSError`."""

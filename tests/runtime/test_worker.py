@@ -76,6 +76,27 @@ def test_it_answers_at_its_priority_and_within_its_memory() -> None:
     run(story())
 
 
+@pytest.mark.parametrize("step", ["start", "stop"])
+async def test_a_cancelled_step_leaves_no_process_and_no_pipe(step, monkeypatch):
+    processes, is_running = [], threading.Event()
+
+    def popen(*arguments, **options):
+        processes.append(subprocess.Popen(*arguments, **options))
+        is_running.set()
+        return processes[0]
+
+    monkeypatch.setattr("sprawl.runtime.real.worker.Popen", popen)
+    starting = WorkerProcess.start(ECHO, 256 * MIB)
+    task = asyncio.create_task(starting if step == "start" else (await starting).stop())
+    await asyncio.sleep(0)
+    task.cancel()
+    is_running.wait()
+    await asyncio.wait([task])
+    [process] = processes
+    assert task.cancelled()
+    assert (process.returncode, process.stdin.closed, process.stdout.closed) == (-signal.SIGKILL, True, True)
+
+
 def test_it_gets_no_keys_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("AWS_SECRET_ACCESS_KEY", "KAFKA_SSL_KEY_PASSWORD"):
         monkeypatch.setenv(name, "invented")

@@ -55,12 +55,14 @@ class WorkerProcess:
         """Raises `OSError`."""
         command = [sys.executable, "-P", "-m", "sprawl.runtime.real.worker_process", function, str(memory_bytes)]
         thread = WorkThreads(1, "worker")
+        started: list[Popen[bytes]] = []
 
         def begin() -> Popen[bytes]:
             """Ctrl-C is for the node, so the process has a group of its own."""
             inherited = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
             environment = {**inherited, **_LIBRARIES}
             process = Popen(command, stdin=PIPE, stdout=PIPE, env=environment, process_group=0)  # noqa: S603
+            started.append(process)
             priority = min(os.getpriority(os.PRIO_PROCESS, 0) + nice, _LOWEST)
             with suppress(ProcessLookupError):  # the first question reports that the process has ended
                 os.setpriority(os.PRIO_PROCESS, process.pid, priority)
@@ -71,7 +73,9 @@ class WorkerProcess:
         try:
             return cls(await thread.run(begin), thread, function, resident_bytes)
         except BaseException:
-            thread.close()
+            thread.close()  # waits for `begin`, which goes on when its caller is cancelled
+            for process in started:
+                _end(process)
             raise
 
     @property
@@ -119,8 +123,15 @@ class WorkerProcess:
             raise OSError(f"the process of {self._function} {how}")
 
     async def stop(self) -> None:
+        """Ends the process, its pipes and its thread, even if the caller is cancelled."""
         self._process.kill()
-        await self._thread.run(self._process.wait)
-        self._thread.close()
-        with suppress(BrokenPipeError), self._process:  # closes the pipes
-            pass
+        try:
+            await self._thread.run(self._process.wait)
+        finally:
+            self._thread.close()
+            _end(self._process)
+
+
+def _end(process: Popen[bytes]) -> None:
+    with suppress(BrokenPipeError), process:  # closes the pipes, and waits
+        process.kill()
