@@ -63,7 +63,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.xdist_group(_group_of(item.path.relative_to(HERE).as_posix())))
         for beginning, reason in ABOUT_ONE_NODE.items() if brokers.TARGET == "balanced" else ():
             if item.name.startswith(beginning):
-                item.add_marker(pytest.mark.skip(reason=reason))
+                item.add_marker(pytest.mark.skip(reason=f"needs a single node: {reason}"))
     items.sort(key=_place)
 
 

@@ -191,7 +191,7 @@ def test_without_a_controller_partitions_and_groups_go_on_at_the_pace_of_their_r
         last_voter, *lost = sorted(voters)
         living = [last_voter, *sorted(set(busy.cluster.members) - set(voters))]
         leader = busy.cluster.members[last_voter]
-        await key_on(busy, leader, GROUP)
+        await insist(busy, leader, m.FindCoordinatorRequest(key="g", key_type=GROUP), 3)  # creates the topic
         moves = [Reassignment(topic, index, living) for topic in (TOPIC, "__consumer_offsets") for index in range(3)]
         controller = busy.controller
         await controller.machine.run(services_of(controller).metadata.controller.reassign(moves))

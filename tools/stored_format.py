@@ -17,11 +17,13 @@ import tarfile
 import tempfile
 import time
 import urllib.request
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import boto3
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
 
 from tools import stored_state
@@ -129,6 +131,16 @@ def ask_registry(http: int, path: str, body: dict[str, Any] | None = None) -> An
         return json.load(answer)
 
 
+def _watermarks(consumer: Consumer, partition: TopicPartition) -> tuple[int, int] | None:
+    """Returns None while a diskless partition reads its journal. librdkafka does not repeat this request."""
+    try:
+        return consumer.get_watermark_offsets(partition, timeout=30)
+    except KafkaException as problem:
+        if problem.args[0].code() != KafkaError.NOT_LEADER_FOR_PARTITION:
+            raise
+        return None
+
+
 def read(bootstrap: str) -> dict[str, Any]:
     """All records and committed offsets, in a form to compare."""
     consumer = Consumer({
@@ -143,7 +155,7 @@ def read(bootstrap: str) -> dict[str, Any]:
     begins: dict[str, int] = {}
     for name in names:
         for partition in sorted(consumer.list_topics(name, timeout=30).topics[name].partitions):
-            low, _ = consumer.get_watermark_offsets(TopicPartition(name, partition), timeout=30)
+            low, _ = until("a leader", partial(_watermarks, consumer, TopicPartition(name, partition)))
             begins[f"{name}-{partition}"] = low
             consumer.assign([TopicPartition(name, partition, low)])
             while (message := consumer.poll(30)) is None or message.error() != KafkaError._PARTITION_EOF:
@@ -219,12 +231,11 @@ def copy_bucket(client: Any, bucket: str, directory: Path) -> None:
 
 def fill_bucket(client: Any, bucket: str, directory: Path) -> None:
     """Leaves nothing of what the bucket had before."""
-    try:
+    with suppress(client.exceptions.BucketAlreadyOwnedByYou):  # us-east-1 does not raise it
         client.create_bucket(Bucket=bucket)
-    except client.exceptions.BucketAlreadyOwnedByYou:
-        for page in client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
-            for each in page.get("Contents", ()):
-                client.delete_object(Bucket=bucket, Key=each["Key"])
+    for page in client.get_paginator("list_objects_v2").paginate(Bucket=bucket):
+        for listed in page.get("Contents", ()):
+            client.delete_object(Bucket=bucket, Key=listed["Key"])
     for path in sorted(directory.rglob("*")):
         if path.is_file() and not path.name.endswith(".metadata"):
             beside = path.with_name(path.name + ".metadata")

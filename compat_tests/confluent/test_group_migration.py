@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from functools import partial
 
 import pytest
@@ -47,6 +49,8 @@ class ConfluentReader:
 
 
 class PythonReader:
+    """Polls in a thread of its own, because kafka-python drops the result of a join that ends between two polls."""
+
     def __init__(self, bootstrap: str, group: str, topic: str) -> None:
         self._consumer = KafkaConsumer(
             topic,
@@ -58,19 +62,31 @@ class PythonReader:
             session_timeout_ms=SESSION_MS,
             max_poll_records=1,
         )
+        self._values = deque[bytes]()
+        self._is_closing = False
+        self._thread = ThreadPoolExecutor(1)
+        self._polling = self._thread.submit(self._poll)
+
+    def _poll(self) -> None:
+        with closing(self._consumer):
+            while not self._is_closing:
+                for where, (record, *_) in self._consumer.poll(timeout_ms=5000).items():
+                    self._consumer.commit({where: OffsetAndMetadata(record.offset + 1, "", -1)})
+                    self._values.append(bytes(record.value))
 
     def read(self) -> bytes | None:
-        # After polls of 20 ms, this client sometimes never joins, with Apache Kafka even more often.
-        for where, (record, *_) in self._consumer.poll(timeout_ms=200).items():
-            self._consumer.commit({where: OffsetAndMetadata(record.offset + 1, "", -1)})
-            return bytes(record.value)
-        return None
+        if self._polling.done():
+            self._polling.result()
+        return self._values.popleft() if self._values else None
 
     def partitions(self) -> set[int]:
         return {each.partition for each in self._consumer.assignment()}
 
     def close(self) -> None:
-        self._consumer.close()
+        self._is_closing = True
+        self._thread.shutdown()
+        self._polling.result()
+        assert not self._values, "read twice"
 
 
 AnyReader = ConfluentReader | PythonReader
@@ -87,6 +103,7 @@ def test_rolling_upgrade_and_downgrade_commit_each_record_once(
     produce: Produce,
     admin: AdminClient,
     group: str,
+    request: pytest.FixtureRequest,
 ) -> None:
     topic, read, sent = new_topic(partitions=PARTITIONS), Counter[bytes](), 0
 
@@ -94,7 +111,9 @@ def test_rolling_upgrade_and_downgrade_commit_each_record_once(
         if protocol == "consumer":
             return ConfluentReader(new_consumer(group_id=group, group_protocol="consumer"), topic)
         if protocol == "kafka-python":
-            return PythonReader(bootstrap, group, topic)
+            reader = PythonReader(bootstrap, group, topic)
+            request.addfinalizer(reader.close)
+            return reader
         consumer = new_consumer(
             group_id=group,
             partition_assignment_strategy=protocol,

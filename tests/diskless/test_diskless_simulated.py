@@ -110,13 +110,19 @@ def test_journal_objects_go_once_their_records_are_in_segments() -> None:
         await it.acknowledged(400)
         await it.stop_producing()
         await it.until(lambda: not journal_records(it))
+        await asyncio.sleep(610)  # the next backup saves the last segments
         puts = it.bucket.puts
         await asyncio.sleep(120)
         assert it.bucket.puts <= puts + 3, "a node without new records only renews the backup's age, once a minute"
         it.cluster.members[1].restart()
         await it.read_back()
 
-    tell(4, story, settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "600000"})
+    tell(
+        4,
+        story,
+        settings=SETTINGS | {"diskless.segment.ms": "1000", "sprawl.tier.backup.interval.ms": "600000"},
+        limit=1000,
+    )
 
 
 @pytest.mark.long

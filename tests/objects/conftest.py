@@ -6,8 +6,10 @@ import itertools
 import json
 import logging
 import os
+import threading
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -35,13 +37,22 @@ def real(tmp_path: Path) -> Iterator[RealPlace]:
 @pytest.fixture(scope="session")
 def moto_endpoint() -> Iterator[str]:
     """A server that speaks S3, in a thread of this process."""
+    from moto.s3.responses import S3Response
     from moto.server import ThreadedMotoServer
+
+    put_object, turn = S3Response.put_object, threading.Lock()
+
+    def put_atomically(response):
+        """S3 checks the condition of a put and stores the object in one step; moto takes two."""
+        with turn:
+            return put_object(response)
 
     logging.getLogger("werkzeug").setLevel(logging.ERROR)
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     host, port = server.get_host_and_port()
-    yield f"http://{host}:{port}"
+    with patch.object(S3Response, "put_object", put_atomically):
+        yield f"http://{host}:{port}"
     server.stop()
 
 

@@ -600,6 +600,9 @@ BACKUP: Final = {
     "target_seconds": 900.0,
     "overdue": False,
     "topics_without_backup": ["clicks"],
+    "rehearsed_seconds": 1260.0,
+    "problems": [],
+    "trash_bytes": {"orders.placed": 48_000_000},
 }
 CONFIGS: Final = [
     _config("cleanup.policy", "delete"),

@@ -23,6 +23,7 @@ _EXCUSES: Final = (
     "this file system does not tell what is in memory",
     "the kernel refuses",
     "threads cannot be halted here",
+    "needs a single node",
     "the run above works here",
     "Kafka's cleaner was not quick enough",
 )
