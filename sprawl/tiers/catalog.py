@@ -47,6 +47,10 @@ class Entry:
     end_offset: int
     """Exclusive; lower than the segment's own end if the log was cut there."""
 
+    def member(self, segment: TierSegment) -> Entry:
+        """Returns the entry of a segment in this page."""
+        return Entry(segment, self.state, self.leader_epoch, self.since_ms, segment.end_offset)
+
 
 @dataclass(frozen=True, slots=True)
 class JournalTail:
@@ -125,6 +129,7 @@ class Catalog:
 
     @property
     def chain(self) -> list[Entry]:
+        """Readable segments and pages. `PageReader.walk` yields the segments of both."""
         return list(self._chain)
 
     @property

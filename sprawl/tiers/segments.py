@@ -8,12 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Any, Final, Self
+from typing import Any, Final, NamedTuple, Self
 from uuid import UUID
 
 ROOT: Final = "topics/"
 LOG: Final = ".log"
 MANIFEST: Final = ".manifest"
+PAGES: Final = "pages/"
+_PAGE: Final = ".json"
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,6 +33,13 @@ class TierSegment:
     """(leader epoch, first offset in the segment), ascending."""
     manifest_crc32c: int = -1
     """Known when the upload is finished."""
+    paged: int = 0
+    """Above 0, this is a page of so many segments (`pages.py`), and has no batches or manifest of its own."""
+
+    @property
+    def count(self) -> int:
+        """Number of segments."""
+        return self.paged or 1
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -41,7 +50,7 @@ class TierSegment:
             "max_timestamp": self.max_timestamp,
             "epochs": [list(entry) for entry in self.epochs],
             "manifest_crc32c": self.manifest_crc32c,
-        }
+        } | ({"paged": self.paged} if self.paged else {})
 
     @classmethod
     def from_json(cls, fields: dict[str, Any]) -> Self:
@@ -54,6 +63,7 @@ class TierSegment:
             int(fields["max_timestamp"]),
             tuple((int(epoch), int(start)) for epoch, start in fields["epochs"]),
             int(fields["manifest_crc32c"]),
+            int(fields.get("paged", 0)),
         )
 
 
@@ -69,9 +79,18 @@ def partition_prefix(topic_id: UUID, partition: int) -> str:
     return f"{ROOT}{topic_id}/{partition}/"
 
 
+def offset_prefix(topic_id: UUID, partition: int, offset: int) -> str:
+    return f"{partition_prefix(topic_id, partition)}{offset:020d}"
+
+
+def page_name(topic_id: UUID, partition: int, page: TierSegment) -> str:
+    return f"{PAGES}{topic_id}/{partition}/{page.base_offset:020d}-{page.id}{_PAGE}"
+
+
 def object_name(topic_id: UUID, partition: int, segment: TierSegment) -> str:
     """Returns the name without its ending. Names sort in the order of offsets."""
-    return f"{partition_prefix(topic_id, partition)}{segment.base_offset:020d}-{segment.id}"
+    assert not segment.paged, "`PageReader.walk` yields the segments of a page"
+    return f"{offset_prefix(topic_id, partition, segment.base_offset)}-{segment.id}"
 
 
 def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
@@ -81,9 +100,31 @@ def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
         return None
     stem, dot, ending = parts[2].rpartition(".")
     base, dash, id_ = stem.partition("-")
-    if f"{dot}{ending}" not in (LOG, MANIFEST) or not dash or not base.isdigit() or not parts[1].isdigit():
+    if f"{dot}{ending}" not in (LOG, MANIFEST) or not dash or not base.isdecimal() or not parts[1].isdigit():
         return None
     try:
         return UUID(parts[0]), int(parts[1]), id_
     except ValueError:
         return None
+
+
+class SegmentName(NamedTuple):
+    """Names a segment or a page. The offset leads to the page that may list the segment."""
+
+    key: tuple[UUID, int]
+    base_offset: int
+    id: str
+
+    @classmethod
+    def parse(cls, object_key: str) -> Self | None:
+        """Returns None if the object is no segment's."""
+        parsed = parse_object_name(object_key)
+        if parsed is None:
+            return None
+        return cls(parsed[:2], int(object_key.rpartition("/")[2].partition("-")[0]), parsed[2])
+
+    @classmethod
+    def of_page(cls, object_key: str) -> Self | None:
+        """Returns None if the object is no page."""
+        is_page = object_key.startswith(PAGES) and object_key.endswith(_PAGE)
+        return cls.parse(ROOT + object_key.removeprefix(PAGES).removesuffix(_PAGE) + LOG) if is_page else None
