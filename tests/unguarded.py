@@ -44,7 +44,7 @@ lake_table = partial(LakeTable, confirm=without_history)
 tier_bucket = partial(TierBucket, confirm=without_history, trash_ms=lambda: 0)
 cleaner = partial(Cleaner, unwritten=_nothing)
 tier_compaction = partial(TierCompaction, unwritten=_nothing)
-archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing)
+archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing, page_segments=lambda: 0)
 retention_limits = partial(
     RetentionLimits, high_watermark_of=lambda log: log.durable_offset, tiered_until=lambda log: 0, unwritten=_nothing
 )

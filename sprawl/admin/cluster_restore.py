@@ -28,15 +28,15 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.durations import moment_text
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup
+from sprawl.tiers.backup_pages import Progress, list_backed
 from sprawl.tiers.backup_reading import Backup, newest_backed_cluster, read_backup
 from sprawl.tiers.manifest import BadSegment
-from sprawl.tiers.restorable import read_manifest, read_restorable
+from sprawl.tiers.restorable import open_damaged_pages, read_manifest, read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
 from sprawl.tiers.restore_adoption import adopt, inherit, marker_etag
 from sprawl.tiers.restore_directory import Restored, build_directory, restored_settings
 from sprawl.tiers.restore_moment import RestoreMoment, find_doubtful_transactions, find_moment, topics_without_backup
 from sprawl.tiers.segments import MANIFEST, object_name
-from sprawl.tiers.verify_bucket import list_segments
 from sprawl_protocol.identifiers import new_uuid, text_of
 
 _DRAFT: Final = "restoring"
@@ -56,7 +56,9 @@ class RestoreRequest:
     newest_offsets: bool = False
 
 
-async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest) -> RestoreReport:
+async def restore(
+    store: ObjectStore, runtime: Runtime, request: RestoreRequest, progress: Progress | None = None
+) -> RestoreReport:
     """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
     _refuse_if_used(runtime, request.data_dir)
     etag = await marker_etag(store)
@@ -67,7 +69,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     metadata = _metadata_of(backup.cluster) + ClusterRecovery(
         recovery_id, now_ms, backup.cluster.next_producer_id
     ).records(0)
-    there = await read_restorable(store, backup, await list_segments(store))
+    there = await read_restorable(store, *await list_backed(store, backup, progress=progress))
     plan = there.plan
     producers, damages = await _producers(store, plan)
     damages = plan.damages + damages
@@ -80,7 +82,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
     lost += [f"all of topic {name}, which was created after the backup was written" for name in there.new_topics]
     if lost and not request.accept_loss:
         raise _damaged(lost)
-    plan = leave_out(plan, damages)
+    plan = leave_out(await open_damaged_pages(store, plan, unread), damages)
     parts = [(restored.topic, partition) for restored in plan.topics for partition in restored.partitions]
     logs = {(topic.name, partition.index): range(partition.start, partition.end) for topic, partition in parts}
     groups = restore_groups(
@@ -102,7 +104,7 @@ async def restore(store: ObjectStore, runtime: Runtime, request: RestoreRequest)
             await build_directory(runtime, draft, plan, restored)
         finally:
             os.umask(before)
-        used = {backed.segment.id for _, partition in parts for backed in partition.segments}
+        used = {(topic.id, part.index): [backed.segment for backed in part.segments] for topic, part in parts}
         ends = {(topic.id, partition.index): partition.end for topic, partition in parts}
         is_whole = not lost and not request.cluster_id  # or else a journal may have other records below these ends
         await inherit(store, recovery_id, there, used, ends if is_whole else {})
@@ -266,7 +268,7 @@ def _row(
         start=partition.start,
         last_offset=partition.end - 1 if partition.end > partition.start else None,
         next_offset=partition.end,
-        segments=len(partition.segments),
+        segments=sum(backed.segment.count for backed in partition.segments),
         bytes=sum(backed.segment.size for backed in partition.segments),
         replicas=replicas,
         replicas_before=replicas_before,

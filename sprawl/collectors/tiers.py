@@ -104,7 +104,8 @@ class TierMetrics:
         return [each.size for each in partition.log.segments.all[:-1] if each.next_offset > end]
 
     def _deleting(self, partition: Partition) -> int:
-        return len(self._tiering.catalogs[partition.topic_id, partition.index].in_state(SegmentState.DELETE_STARTED))
+        unfinished = self._tiering.catalogs[partition.topic_id, partition.index].unfinished
+        return sum(entry.segment.count for entry in unfinished if entry.state is SegmentState.DELETE_STARTED)
 
 
 def _measure_journal(registry: Registry, tiering: TierService) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from sprawl.config.definitions import BOOLEAN, INT, LONG, MIB, STRING, at_least, setting
+from sprawl.config.definitions import BOOLEAN, INT, LONG, MIB, STRING, at_least, between, setting
 
 if TYPE_CHECKING:
     pass
@@ -69,6 +69,13 @@ class TierConfig:
         "can bring its records back. 0: no trash.",
         at_least(0),
         dynamic=True,
+    )
+    sprawl_tier_page_segments: int = setting(
+        INT,
+        480,
+        "Old segments in one page of the tier's catalog. Pages are in the bucket, and cost no memory. Versions before "
+        "0.6.0 cannot run a cluster that has had pages. 0: no new pages.",
+        between(0, 1000),
     )
     sprawl_tier_orphan_grace_ms: int = setting(
         LONG,

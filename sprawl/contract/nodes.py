@@ -68,6 +68,8 @@ GRANT_STOP: Final = NodeCall[DepartingBroker, StopAnswer](
     "grant-stop", answered_by=CONTROLLER, seconds=3, lane="depart"
 )
 """Reserves the next stop for the host of a broker, or tells a reason to wait."""
+LOADING: Final = NodeCall[NoQuery, str]("loading", seconds=1, lane="loading")
+"""Names what clients need, and a node still loads after its start; empty if there is nothing."""
 RELAY: Final = NodeCall[NoQuery, None]("relay")
 """Turns its connection into a relay."""
 RELAY_WITH_WINDOWS: Final = NodeCall[NoQuery, None]("relay-with-windows")

@@ -36,6 +36,8 @@ class Capability(Enum):
     STOP_GRANTS = "0.5.0", "sprawl.stop.grants", 1, "would stop without a grant"
     GROUP_PAUSES = "0.6.0", "sprawl.group.pauses", 1, "would give partitions to the members of a paused group"
     SESSION_ENDS = "0.6.0", "sprawl.session.ends", 1, "keeps the connections of a revoked user"
+    LOADING_REPORTS = "0.6.0", "sprawl.tier.pages", 1, "does not tell whether it still loads"
+    CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete the segments that only a page lists"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

@@ -35,7 +35,7 @@ class DeletedTopicsFeature(NodeFeature):
             metadata.authorizer,
             metadata.audit,
             metadata.calls,
-            lambda topic_id, index: sum(entry.segment.size for entry in tiers.segments(topic_id, index)),
+            tiers.size_bytes,
         )
         metadata.calls.serve(LIST_DELETED, self.orders.describe)
         metadata.calls.serve(UNDELETE_TOPIC, self.orders.undelete)

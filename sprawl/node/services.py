@@ -77,7 +77,7 @@ class Services(NodeParts):
         deleted_topics = self.deleted_topics = DeletedTopicsFeature(self, metadata, tiers, records)
         disks = self.disks = DisksFeature(self, metadata, records)
         network = self.network = NetworkFeature(self, metadata, records)
-        stops = self.stops = StopsFeature(self, metadata, records)
+        stops = self.stops = StopsFeature(self, metadata, tiers, records)
         logins = self.logins = LoginsFeature(self, metadata)
         secret = self.secret = SecretFeature(self, metadata)
         quotas = self.quotas = QuotasFeature(self, metadata, records)

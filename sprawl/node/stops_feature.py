@@ -8,12 +8,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Coroutine, Mapping
+from collections.abc import Coroutine, Mapping, Set
 from functools import partial
 from math import inf
 from typing import Any, Final
 
-from sprawl.contract.nodes import DEPART, GRANT_STOP, LEAVE_FILE, DepartingBroker, StopAnswer, StopVerdict
+from sprawl.contract.calls import NoQuery
+from sprawl.contract.nodes import DEPART, GRANT_STOP, LEAVE_FILE, LOADING, DepartingBroker, StopAnswer, StopVerdict
 from sprawl.controller import departures
 from sprawl.controller.elections import leadership_rules
 from sprawl.controller.stop_grants import GRANTS, STOP_SECONDS, StopGrants, grant_obstacle
@@ -21,9 +22,11 @@ from sprawl.controller.stops import ReplicaCensus, StopJudge, hosts_of
 from sprawl.controller.wanted_replicas import wanted_count
 from sprawl.internal_topics.replication import own_replicas
 from sprawl.metadata.capabilities import Capability, brokers_without
+from sprawl.metadata.image import TIER_TOPIC
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.node.tiers_feature import TiersFeature
 from sprawl.runtime.turns import finish_in_turns
 from sprawl.security.access import CLUSTER, Operation, Requester, check_access
 from sprawl.wire.client import ClientError
@@ -40,7 +43,9 @@ _NO_CONTROLLER: Final = "this node does not reach the controller"
 
 
 class StopsFeature(NodeFeature):
-    def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
+    def __init__(
+        self, node: NodeParts, metadata: MetadataFeature, tiers: TiersFeature, records: RecordsFeature
+    ) -> None:
         self._node = node
         self._metadata = metadata
         self._lifecycle = records.lifecycle
@@ -59,6 +64,10 @@ class StopsFeature(NodeFeature):
         """Lets each decision about a grant read the result of the one before."""
         self._grants = StopGrants(epoch=-1, now=0)
         metadata.calls.serve(GRANT_STOP, self._grant_stop)
+        self._tiers = tiers
+        self._loaded: dict[int, int] = {}
+        """The epoch in which each broker is known to have finished loading."""
+        metadata.calls.serve(LOADING, self._loading)
 
     async def start(self) -> None:
         if self._node.runtime.files.exists(self._leave_file):
@@ -74,15 +83,37 @@ class StopsFeature(NodeFeature):
         # A node that may be fenced cannot know whether the other copy has become the only one.
         if census.second_copies[census.hosts[self._id]] and not self._is_current(census):
             return StopAnswer(StopVerdict.WAIT, _NO_CONTROLLER)
-        return _answer(self._judge(census).availability_obstacle(self._id))
+        obstacle = self._judge(census).availability_obstacle(self._id)
+        return _answer(obstacle or await self._loading_obstacle(census, census.hosts[self._id]))
 
     async def may_stop(self) -> StopAnswer:
         """Only asks, and reserves nothing."""
         census = await self._census()
         answer = self._own_answer(census)
         if answer.verdict is StopVerdict.YES and self._has_grants:
-            return _answer(grant_obstacle(census.image, census.hosts[self._id]), answer.reason)
+            host = census.hosts[self._id]
+            obstacle = grant_obstacle(census.image, host) or await self._loading_obstacle(census, census.active - host)
+            return _answer(obstacle, answer.reason)
         return answer
+
+    async def _loading(self, requester: Requester, _: NoQuery) -> str:
+        check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, CLUSTER)
+        return self._tiers.loading()
+
+    async def _loading_obstacle(self, census: ReplicaCensus, brokers: Set[int]) -> str:
+        """Names one of these brokers that cannot serve all its partitions yet."""
+        image = census.image
+        able = (brokers & census.active) - set(brokers_without(image, Capability.LOADING_REPORTS))
+        unknown = sorted(broker for broker in able if self._loaded.get(broker) != image.brokers[broker].epoch)
+        if not unknown or TIER_TOPIC not in image.topics:
+            return ""
+        answers = await self._metadata.calls.ask(LOADING, NoQuery(), nodes=unknown)
+        for broker, subject in answers.by_node.items():
+            if subject:
+                return f"broker {broker} still loads {subject}; other machines must keep running"
+            if all(partition.leader >= 0 for partition in image.topics[TIER_TOPIC].partitions):
+                self._loaded[broker] = image.brokers[broker].epoch
+        return f"broker {answers.silent[0]} does not tell whether it still loads" if answers.silent else ""
 
     async def request_stop(self) -> StopAnswer:
         """After a "yes", no other host gets one until this host has started again, or its time is over."""
@@ -166,8 +197,13 @@ class StopsFeature(NodeFeature):
         check_access(self._metadata.authorizer, requester, Operation.ALTER, CLUSTER)
         async with self._granting:
             grants = self._grants_of_term()
+            asked = await self._census()
+            if obstacle := await self._loading_obstacle(asked, asked.active - asked.hosts.get(query.broker, set())):
+                return _answer(obstacle)
             await self._node.quorum.propose([])  # a caller that hung up may have left its grant uncommitted
             census = await self._census()
+            if census.active - asked.active:
+                return _answer(f"broker {min(census.active - asked.active)} has just started")
             if grants is not self._grants_of_term() or query.broker not in census.hosts:
                 return _answer(_NO_CONTROLLER)
             if obstacle := self._judge(census).stop_obstacle(query.broker):

@@ -102,9 +102,16 @@ class TiersFeature(NodeFeature):
         if self.service is not None:
             await self.service.fence.confirm()
 
-    def segments(self, topic_id: UUID, partition: int) -> Sequence[Entry]:
-        """Returns the segments of a partition in the tier, in order."""
-        return () if self.service is None else self.service.catalogs[(topic_id, partition)].chain
+    def size_bytes(self, topic_id: UUID, partition: int) -> int:
+        return 0 if self.service is None else self.service.catalogs[topic_id, partition].size_bytes
+
+    async def segments(self, topic_id: UUID, partition: int, offsets: Sequence[int] | None = None) -> Sequence[Entry]:
+        """Returns the segments of a partition in the tier, as `TieredRecords.chain_around` does."""
+        return () if self.service is None else await self.service.cold(topic_id, partition).chain_around(offsets)
+
+    def loading(self) -> str:
+        """Names what clients need, and this node still loads; empty if there is nothing."""
+        return "the catalog of the cloud tier" if self.service is not None and self.service.is_loading else ""
 
     async def start(self) -> None:
         for name, by_broker in differing_settings(self._node.image()).items():

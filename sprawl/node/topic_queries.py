@@ -54,9 +54,7 @@ class TopicQueries:
                 sums.records += records
                 in_tiers = tiers.setdefault(name, TierSums())
                 in_tiers.memory += partition.log.tail.size_bytes
-                in_tiers.bucket += sum(
-                    entry.segment.size for entry in self._tiers.segments(partition.topic_id, partition.index)
-                )
+                in_tiers.bucket += self._tiers.size_bytes(partition.topic_id, partition.index)
                 sums.newest = max(sums.newest, partition.log.segments[-1].newest_ms if records else -1)
         groups = {
             name: sorted({topic_name for topic_name, _ in lags})
@@ -77,8 +75,10 @@ class TopicQueries:
         partition = self._records.router.leader(query.topic, query.partition)
         from sprawl.tiers.segment_locations import locate_segments  # few nodes are asked
 
+        in_tier = await self._tiers.segments(partition.topic_id, query.partition)
+        partition = self._records.router.leader(query.topic, query.partition)  # it may have moved meanwhile
         partition.log.flusher.write_logged()
-        return locate_segments(partition.log.segments, self._tiers.segments(partition.topic_id, query.partition))
+        return locate_segments(partition.log.segments, in_tier)
 
     def _traffic(self, name: str) -> TopicSums:
         now_ms = self._node.runtime.clock.wall_ms()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -66,12 +66,12 @@ class UnreadQueries:
     def __init__(
         self,
         find: Callable[[str, int], Partition | None],
-        tiered: Callable[[UUID, int], Sequence[Entry]],
+        tiered: Callable[[UUID, int, Sequence[int]], Awaitable[Sequence[Entry]]],
         transactions: TransactionCoordinator,
         runtime: Runtime,
         authorizer: Authorizer,
     ) -> None:
-        """`tiered` returns the segments of a partition in the cloud tier, in order."""
+        """`tiered`: see `TiersFeature.segments`."""
         self._find = find
         self._tiered = tiered
         self._transactions = transactions
@@ -107,6 +107,12 @@ class UnreadQueries:
         partition = self._find(question.topic, question.partition)
         if partition is None or not partition.leading:
             return None
+        try:
+            offsets = max(question.offset, partition.log.log_start_offset), partition.log.local_start_offset
+            chain = await self._tiered(partition.topic_id, partition.index, offsets)
+        except ApiError as problem:
+            log.debug("%s: the tier's catalog was not read, the next look tries again: %s", partition, problem)
+            return None
         next_record = keys = None
         try:
             if question.read_from is not None:
@@ -120,7 +126,7 @@ class UnreadQueries:
         return UnreadFacts(
             stable=stable,
             open_producer=next((producer for producer, first in islice(open_at.items(), 1) if first == stable), None),
-            retention=self._retention(partition, question.offset),
+            retention=self._retention(partition, question.offset, chain),
             next_record=next_record,
             tombstones=_tombstones(partition, question.offset),
             keys=keys,
@@ -128,7 +134,7 @@ class UnreadQueries:
             starts=partition.readers.starts_at(question.offset),
         )
 
-    def _retention(self, partition: Partition, offset: int) -> RetentionFacts | None:
+    def _retention(self, partition: Partition, offset: int, chain: Sequence[Entry]) -> RetentionFacts | None:
         here, config = partition.log, partition.config
         if here.segments.active.next_offset <= offset < partition.high_watermark:
             with suppress(ApiError):  # the record is in no segment then, and gets no countdown
@@ -138,7 +144,7 @@ class UnreadQueries:
             _SegmentExtent(entry.segment.size, entry.segment.max_timestamp, entry.end_offset)
             if entry.segment.max_timestamp > 0
             else _SegmentExtent(entry.segment.size, entry.since_ms, entry.end_offset)
-            for entry in self._tiered(partition.topic_id, partition.index)
+            for entry in chain
             if here.log_start_offset < entry.end_offset <= here.local_start_offset
         ]
         active = here.segments.active

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import heapq
 import posixpath
 import struct
 from asyncio.tasks import sleep
@@ -294,10 +295,14 @@ class Directory:
             elsewhere = not below.startswith(prefix) and not prefix.startswith(below)
             if elsewhere or (below < after and not after.startswith(below)):
                 continue
-            entries.append(below if is_directory(self._files, self._path(key)) else key)
-        for entry in sorted(entries):
+            entries.append(key)
+        heapq.heapify(entries)
+        while entries:  # looks only at the files of one page of the list
+            entry = heapq.heappop(entries)
             if entry.endswith("/"):
                 yield from self._keys(entry, prefix, after)
+            elif is_directory(self._files, self._path(entry)):
+                heapq.heappush(entries, entry + "/")
             elif entry.startswith(prefix) and entry > after:
                 yield entry
 

@@ -13,7 +13,8 @@ local retention waits for it. The steps of a round:
    decided then. Several are uploaded at once and published in order (`ordered_uploads.py`); only one after a failure.
    Upload the beginning of the active segment, too, before the backup gets too old (`backup_age.py`). The segment stays
    open, so the disk gets no small files.
-5. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and join small ones (`joining.py`).
+5. Move old segments to pages of the catalog, or open pages (`paging.py`).
+6. Upload damaged segments again (`segment_repair.py`), compact (`compacting.py`), and join small ones (`joining.py`).
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ from sprawl.tiers.compacting import TierCompaction
 from sprawl.tiers.joining import SegmentJoining
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.ordered_uploads import OrderedUploads, Turn
+from sprawl.tiers.paging import CatalogPaging
 from sprawl.tiers.records import RecordKind
 from sprawl.tiers.segment_repair import TierSegmentRepair
 from sprawl.tiers.segments import TierSegment, object_name
@@ -63,6 +65,10 @@ _LEAST_PAUSE: Final = 0.5
 _MOST_PAUSE: Final = 60.0
 _DELETION_PAUSE: Final = 60.0
 """Seconds after a failed deletion of objects. Uploads go on meanwhile, because the disk waits for them only."""
+_PAGES_AT_ONCE: Final = 4
+_PAGES_A_ROUND: Final = 8
+_DELETED_A_ROUND: Final = 500
+"""Segments. Uploads of the partition wait for the end of the round."""
 _PART_OF_AGE: Final = 0.9
 """Part of `sprawl.tier.backup.age.ms` after which an upload begins. The rest is for the upload itself."""
 _STOP_UPLOAD_SECONDS: Final = 5.0
@@ -117,8 +123,11 @@ class ArchiverDependencies:
     ages: BackupAges
     unwritten: Callable[[Log], int | None]
     """See `RetentionLimits`."""
+    page_segments: Callable[[], int]
+    """Returns 0 while the cluster writes no pages."""
     joining: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Lets one partition join segments at a time, so that uploads of new records have the other slots."""
+    paging: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(_PAGES_AT_ONCE))
 
 
 class Archiver:
@@ -129,6 +138,14 @@ class Archiver:
         self._clock = dependencies.bucket.runtime.clock
         self._key = (partition.topic_id, partition.index)
         self._joining = SegmentJoining(partition, dependencies.bucket, dependencies.uploads)
+        self._paging = CatalogPaging(
+            partition,
+            dependencies.bucket,
+            self._write,
+            dependencies.uploads.new_id,
+            dependencies.page_segments,
+            partial(dependencies.repair.damages.offsets, self._key),
+        )
         self._claimed = -1
         self._failures = 0
         self._not_before = 0.0
@@ -157,7 +174,8 @@ class Archiver:
             or self._clock.monotonic() >= self._next_retention
             or (catalog.first is not None and self._is_deletable(catalog.first))
             or self._dependencies.repair.due(self._key)
-            or self._dependencies.compaction.due(partition, catalog)
+            or self._paging.due
+            or self._may_compact()
             or self._may_join()
             or self._has_unnoted_trim
             or any(self._is_deletable(entry) or self._is_due(entry, now_ms) for entry in catalog.unfinished)
@@ -195,10 +213,11 @@ class Archiver:
             await self._upload(epoch)
         if self._active_end is not None and self._is_stable(self._active_end):
             self._active_end = None
+        await self._page(epoch)
         if self._dependencies.repair.due(self._key) and self._leads(epoch):
             async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
                 await self._dependencies.repair.repair(self.partition, self._catalog, epoch)
-        if self._dependencies.compaction.due(partition, self._catalog) and self._leads(epoch):
+        if self._may_compact() and self._leads(epoch):
             await self._compact(epoch)
         if self._may_join() and self._leads(epoch):
             await self._join(epoch)
@@ -236,8 +255,21 @@ class Archiver:
                 self._dependencies.ages.disputed.add(self._key)
                 raise Disputed(self.partition, split, catalog.end_offset)
             log.error("%s: the tier diverges from the leader at offset %d; cutting the tier", self.partition, split)
+            if (page := catalog.page_at(split)) is not None:
+                await self._paging.open(page, epoch)
             await self._write(epoch, RecordKind.CUT, offset=split)
         here.epochs.precede(catalog.epochs())
+
+    async def _page(self, epoch: int) -> None:
+        for _ in range(_PAGES_A_ROUND):
+            if not self._paging.due:
+                return
+            async with self._dependencies.paging:
+                await self._paging.step(epoch)
+            self._next_retention = 0.0  # retention takes a page only as a whole
+
+    def _may_compact(self) -> bool:
+        return not self._catalog.pages and self._dependencies.compaction.due(self.partition, self._catalog)
 
     async def _compact(self, epoch: int) -> None:
         async with self._dependencies.slots, asyncio.timeout(self._dependencies.upload_seconds):
@@ -249,7 +281,7 @@ class Archiver:
         """A run of compaction goes from one end of a segment to the next, so these ends must stay meanwhile."""
         dependencies = self._dependencies
         is_free = not dependencies.joining.locked() and not dependencies.compaction.is_running(self._key)
-        return is_free and self._joining.due(self._catalog)
+        return is_free and not self._paging.due and self._joining.due(self._catalog)
 
     async def _join(self, epoch: int) -> None:
         dependencies = self._dependencies
@@ -332,12 +364,16 @@ class Archiver:
         """Deletes the objects of segments whose grace time has passed. Raises `StoreError`, and as `_write`."""
         now_ms = self._clock.expiry_ms()
         due = [entry for entry in self._catalog.unfinished if self._is_due(entry, now_ms)]
-        referenced = await self._bucket.references.of(self._key, [entry.segment.id for entry in due])
+        deleted = 0
         for entry in due:
-            if entry.segment.id not in referenced:
-                await self._remove(entry)
+            if deleted >= _DELETED_A_ROUND:
+                return
+            if (members := await self._bucket.released_segments(self._key, entry)) is not None:
+                for member in members:
+                    await self._remove(member)
                 await self._write(epoch, RecordKind.DELETE_FINISHED, segment_id=entry.segment.id)
-                self._bucket.counters.deleted_segments += 1
+                self._bucket.counters.deleted_segments += len(members)
+                deleted += len(members)
 
     async def _remove(self, entry: Entry) -> None:
         name = object_name(*self._key, entry.segment)

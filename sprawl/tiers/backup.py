@@ -33,7 +33,9 @@ from sprawl.tiers.segments import TierSegment
 BACKUP: Final = "backup/"
 BEFORE_RECOVERY: Final = "before-"
 """Begins the cluster id under which a recovery keeps the former backup."""
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Only sections that name pages have format 2, so that older versions read all others."""
+HAS_PAGES: Final = "has_pages"
 CLUSTER: Final = "cluster"
 TIER: Final = "tier-"
 NODE: Final = "node-"
@@ -82,7 +84,7 @@ class Section:
     def pack(self) -> bytes:
         body = json.dumps(self.body, separators=(",", ":")).encode()
         heading = {
-            "format": FORMAT,
+            "format": FORMAT if HAS_PAGES in self.body else 1,
             "name": self.name,
             _CLUSTER_ID: self.cluster_id,
             "epoch": self.epoch,
@@ -236,12 +238,16 @@ class BackedSegment:
 
 @dataclass(frozen=True, slots=True)
 class BackedPartition:
-    """The readable segments of a partition."""
+    """The readable segments and pages of a partition."""
 
     key: TopicIdPartition
     leader_epoch: int
     """The newest epoch whose leader has claimed the partition, or written a record."""
     segments: tuple[BackedSegment, ...]
+
+    @property
+    def pages(self) -> list[TierSegment]:
+        return [backed.segment for backed in self.segments if backed.segment.paged]
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,7 +255,9 @@ class TierBody:
     partitions: tuple[BackedPartition, ...]
 
     def to_json(self) -> dict[str, Any]:
+        marks = {HAS_PAGES: True} if any(partition.pages for partition in self.partitions) else {}
         return {
+            **marks,
             "partitions": [
                 {
                     "topic_id": str(each.key[0]),
@@ -258,7 +266,7 @@ class TierBody:
                     "segments": [{**one.segment.to_json(), "counts_until": one.end_offset} for one in each.segments],
                 }
                 for each in self.partitions
-            ]
+            ],
         }
 
     @classmethod

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from sprawl.contract.tiers import TrashReason
@@ -11,13 +12,17 @@ from sprawl.objects.deletion import ConfirmHistory
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup_references import BackupReferences
+from sprawl.tiers.catalog import Entry, SegmentState
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.former_objects import FormerObjects
+from sprawl.tiers.pages import LostPage, PageReader
 from sprawl.tiers.records import RecordKind, TierRecord
-from sprawl.tiers.segments import LOG
+from sprawl.tiers.segments import LOG, SegmentName
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.trash import SegmentTrash
+
+log = logging.getLogger(__name__)
 
 
 class TierBucket:
@@ -38,6 +43,8 @@ class TierBucket:
         self.confirm = confirm
         self.trash = SegmentTrash(store, runtime, confirm, node_id, trash_ms)
         self.former = former
+        self.pages = PageReader(former.first)
+        """Reads the pages of the catalogs, which a second region may still lack."""
         self.cluster_id = cluster_id
         self.node_id = node_id
         self.store = store
@@ -52,6 +59,39 @@ class TierBucket:
     async def write(self, kind: RecordKind, key: TopicIdPartition, leader_epoch: int, **fields: Any) -> str | None:
         """Writes a record of this node. Returns and raises as `TierTopic.write`. `fields`: see `TierRecord.now`."""
         return await self.topic.write(TierRecord.now(self.runtime, self.node_id, kind, key, leader_epoch, **fields))
+
+    async def state_of(self, name: SegmentName) -> SegmentState | None:
+        """Returns None if neither the catalog nor a page of it has the segment. Raises `StoreError`."""
+        searched: set[str] = set()
+        while (entry := self.catalogs[name.key].get(name.id)) is None:  # pages may change while one is read
+            pages = self.catalogs[name.key].pages_over(name.base_offset)
+            page = next((page for page in pages if page.segment.id not in searched), None)
+            if page is None:
+                return None
+            if await self.pages.has(page.segment, name, if_lost=True):
+                return page.state
+            searched.add(page.segment.id)
+        return entry.state
+
+    async def has(self, name: SegmentName) -> bool:
+        return await self.state_of(name) is not None
+
+    async def released_segments(self, key: TopicIdPartition, entry: Entry) -> Sequence[Entry] | None:
+        """Returns the segments of an entry that is being deleted; None while the backup names one of them.
+
+        Raises as `BackupReferences.of`."""
+        if await self.references.of([SegmentName.of(key, entry.segment)]):
+            return None
+        if not entry.segment.paged:
+            return [entry]
+        try:
+            members = [member async for member in self.pages.walk(key, [entry])]
+        except LostPage as problem:
+            log.warning("%s-%d: the segments of a page will be deleted as orphans: %s", *key, problem)
+            return []
+        return (
+            None if await self.references.of([SegmentName.of(key, member.segment) for member in members]) else members
+        )
 
     async def discard_segment(self, name: str, reason: TrashReason) -> None:
         """Moves a segment to the trash. Raises `StoreError`."""
@@ -68,7 +108,7 @@ class TierBucket:
 
         `OrphanedObjects` does not find all unfinished uploads, because MinIO lists them by the whole key only.
         """
-        if await self.former.kept([name.rpartition("-")[2]]):
+        if await self.former.kept_of([name + LOG]):
             return False
         await self.store.abort_uploads(name + LOG)
         return True

@@ -14,14 +14,18 @@ the topic comes to the same state and the same refusals. So a leader that was re
 
 The chain has the readable segments: they are finished, in the order of their offsets, and do not overlap. A gap in it
 lies below the log's start, because its records were deleted before they were uploaded.
+
+An entry may be a page, which stands for many old segments (`paging.py`). Its deletion is that of all these segments.
+Any other change within a page is void until the page is opened.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from collections.abc import Iterable
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum
+from hashlib import sha256
 from operator import attrgetter
 from typing import Final, Self
 
@@ -77,6 +81,10 @@ NO_JOURNAL: Final = JournalTail()
 _BASE_OFFSET: Final = attrgetter("segment.base_offset")
 
 
+def digest_of(entries: Iterable[Entry]) -> str:
+    return sha256(" ".join(f"{entry.segment.id}:{entry.end_offset}" for entry in entries).encode()).hexdigest()
+
+
 class Catalog:
     def __init__(self) -> None:
         self.leader_epoch = -1
@@ -90,6 +98,7 @@ class Catalog:
         self._chain: list[Entry] = []
         self._open: dict[str, Entry] = {}
         """Entries that are not finished. They are few, also in a large tier."""
+        self._pages: list[TierSegment] = []
 
     @classmethod
     def of(
@@ -107,6 +116,7 @@ class Catalog:
         made._entries = {each.segment.id: each for each in entries}
         finished = made.in_state(SegmentState.COPY_FINISHED)
         made._chain = sorted(finished, key=_BASE_OFFSET)
+        made._pages = [entry.segment for entry in made._chain if entry.segment.paged]
         made._open = {id_: each for id_, each in made._entries.items() if each.state is not SegmentState.COPY_FINISHED}
         return made
 
@@ -133,6 +143,16 @@ class Catalog:
         return list(self._chain)
 
     @property
+    def length(self) -> int:
+        """Number of entries in the chain."""
+        return len(self._chain)
+
+    @property
+    def pages(self) -> Sequence[TierSegment]:
+        """The pages of the chain. Each change of them makes a new list."""
+        return self._pages
+
+    @property
     def start_offset(self) -> int:
         """-1 if the chain is empty."""
         return self._chain[0].segment.base_offset if self._chain else -1
@@ -148,6 +168,16 @@ class Catalog:
 
     def get(self, segment_id: str) -> Entry | None:
         return self._entries.get(segment_id)
+
+    def page_at(self, offset: int) -> Entry | None:
+        """Returns the readable page that has the offset."""
+        entry = self.at_or_after(offset) if self._pages else None
+        return entry if entry is not None and entry.segment.paged and entry.segment.base_offset <= offset else None
+
+    def pages_over(self, offset: int) -> list[Entry]:
+        """The same, with pages that are being deleted."""
+        pages = (entry for entry in (self.page_at(offset), *self._open.values()) if entry and entry.segment.paged)
+        return [page for page in pages if page.segment.base_offset <= offset < page.end_offset]
 
     def at_or_after(self, offset: int) -> Entry | None:
         """Returns the readable segment that has `offset`, or else the next one."""
@@ -194,6 +224,10 @@ class Catalog:
                 return None
             case RecordKind.CUT:
                 return self._cut(record)
+            case RecordKind.PAGE_WRITTEN:
+                return self._page_written(record)
+            case RecordKind.PAGE_OPENED:
+                return self._page_opened(record)
             case RecordKind.START:
                 self.tail = replace(self.tail, log_start=max(self.tail.log_start, record.offset))
                 return None
@@ -202,6 +236,53 @@ class Catalog:
             case RecordKind.JOURNAL_RESTORED:
                 self.tail = replace(self.tail, section=record.section, until=record.offset, restored=True)
                 return None
+
+    def _page_written(self, record: TierRecord) -> str | None:
+        page = record.segment
+        if page is None or not page.paged:
+            return "it names no page"
+        if page.id in self._entries:
+            return None
+        sources = self._chain[self._place_of(page.base_offset) : self._place_of(page.end_offset)]
+        if not sources or digest_of(sources) != record.replaces:
+            return "the segments of the page have changed since"
+        self._exchange(sources, [page], record)
+        return None
+
+    def _page_opened(self, record: TierRecord) -> str | None:
+        page = self._entries.get(record.subject)
+        if page is None or page.state is not SegmentState.COPY_FINISHED:
+            return "the page has left the tier"
+        ids = {segment.id for segment in record.segments if segment.id not in self._entries}
+        if not 0 < page.segment.paged == len(ids) == len(record.segments):
+            return "it has other segments than the page"
+        self._exchange([page], record.segments, record)
+        return None
+
+    def _exchange(self, former: Sequence[Entry], segments: Sequence[TierSegment], record: TierRecord) -> None:
+        """Lists the same segments in another way. Nothing is deleted."""
+        entries = [
+            Entry(segment, SegmentState.COPY_FINISHED, record.leader_epoch, record.time_ms, segment.end_offset)
+            for segment in segments
+        ]
+        for entry in former:
+            del self._entries[entry.segment.id]
+        self._entries.update((entry.segment.id, entry) for entry in entries)
+        begin = self._place_of(former[0].segment.base_offset)
+        self._splice(begin, begin + len(former), entries)
+
+    def _place_of(self, offset: int) -> int:
+        return bisect_left(self._chain, offset, key=_BASE_OFFSET)
+
+    def _splice(self, begin: int, end: int, entries: Sequence[Entry]) -> None:
+        """The only writer of the chain."""
+        gone = {entry.segment.id for entry in self._chain[begin:end] if entry.segment.paged}
+        new = [entry.segment for entry in entries if entry.segment.paged]
+        self._chain[begin:end] = entries
+        if gone or new:
+            self._pages = sorted(
+                [page for page in self._pages if page.id not in gone] + new, key=attrgetter("base_offset")
+            )
 
     def _journal(self, record: TierRecord) -> str | None:
         """The same leader may name a section after it gave up waiting for the answer about another one."""
@@ -219,6 +300,8 @@ class Catalog:
         known = self._entries.get(segment.id)
         if known is not None:
             return None if known.state is SegmentState.COPY_STARTED else f"the segment is {known.state.value}"
+        if self.page_at(segment.base_offset) is not None:  # or a late repetition would have its segment deleted
+            return "a page has its offsets"
         self._entries[segment.id] = self._open[segment.id] = Entry(
             segment, SegmentState.COPY_STARTED, record.leader_epoch, record.time_ms, segment.end_offset
         )
@@ -243,7 +326,7 @@ class Catalog:
             refusal = f"the tier already has offsets up to {self.end_offset}"
         else:
             refusal = None
-            self._chain.append(known)
+            self._splice(self.length, self.length, [known])
         if refusal is None:
             if record.dated >= 0:
                 self.dated_until = min(self.dated_until, record.dated)
@@ -257,13 +340,13 @@ class Catalog:
         first = self._entries.get(record.replaces)
         if first is None or first.state is not SegmentState.COPY_FINISHED:
             return "the segment that it replaces has left the tier"
-        begin = end = self._chain.index(first)
+        begin = end = self._place_of(first.segment.base_offset)
         while end < len(self._chain) and self._chain[end].segment.base_offset < by.end_offset:
             end += 1
         former = self._chain[begin:end]
         if not former or (by.segment.base_offset, by.end_offset) != (first.segment.base_offset, former[-1].end_offset):
             return "it has other offsets than the segments that it replaces"
-        self._chain[begin:end] = [by]
+        self._splice(begin, end, [by])
         for each in former:
             self._begin_deletion(each, record)
         return None
@@ -275,7 +358,8 @@ class Catalog:
         if known.state is SegmentState.DELETE_STARTED:
             return None
         if known.state is SegmentState.COPY_FINISHED:
-            self._chain.remove(known)
+            place = self._place_of(known.segment.base_offset)
+            self._splice(place, place + 1, [])
         self._begin_deletion(known, record)
         return None
 
@@ -289,10 +373,14 @@ class Catalog:
         return None
 
     def _cut(self, record: TierRecord) -> str | None:
+        if (page := self.page_at(record.offset)) is not None and page.segment.base_offset < record.offset:
+            return "the offset is within a page"
         self.compacted_until = min(self.compacted_until, record.offset)
         self.dated_until = min(self.dated_until, record.offset)
-        while self._chain and self._chain[-1].segment.base_offset >= record.offset:
-            self._begin_deletion(self._chain.pop(), record)
+        place = self._place_of(record.offset)
+        for entry in reversed(self._chain[place:]):
+            self._begin_deletion(entry, record)
+        self._splice(place, self.length, [])
         if self._chain:
             self._chain[-1].end_offset = min(self._chain[-1].end_offset, record.offset)
         return None

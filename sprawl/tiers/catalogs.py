@@ -38,6 +38,9 @@ class Catalogs:
     def keys(self) -> list[TopicIdPartition]:
         return list(self._catalogs)
 
+    def all(self) -> list[Catalog]:
+        return list(self._catalogs.values())
+
     def when_changed(self, listener: Callable[[TopicIdPartition], None]) -> None:
         self._listeners.append(listener)
 

@@ -23,8 +23,8 @@ log = logging.getLogger(__name__)
 
 LEAST_RECORDS: Final = 2000
 """A partition with fewer records is short enough."""
-_FOR_EACH: Final = 4
-"""The most records of one segment, from its copy to its deletion."""
+_FOR_EACH: Final = 1
+"""Further records for each entry, so that snapshots cost no more than the records between them."""
 _TIMEOUT: Final = 60.0
 
 
@@ -70,7 +70,9 @@ class Condensing:
     async def _condense(self, owned: OwnedPartition) -> None:
         """Raises `ApiError` if another leads by now."""
         as_of, length = self._topic.position(owned.index), self._topic.length(owned.index)
-        parts = self._catalogs.parts_of(owned.keys)  # in the same turn of the event loop, so that it fits the position
+        # `owned.keys` lacks partitions that got their first record during the last snapshot.
+        keys = [key for key in self._catalogs.keys() if self._topic.index_of(*key) == owned.index]  # noqa: SIM118
+        parts = self._catalogs.parts_of(keys)  # in the same turn of the event loop, so that it fits the position
         token = self._runtime.token_bytes(16).hex()
         packed = await self._runtime.in_thread(lambda: [(KEY, each.pack()) for each in split(token, as_of, parts)])
         await self._records.append(owned.index, packed, owned.leader_epoch)

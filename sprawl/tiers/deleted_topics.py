@@ -19,7 +19,7 @@ from sprawl.metadata.deleted_topics import is_live_or_kept
 from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.objects.errors import StoreError, StoreUnavailable
 from sprawl.tiers.bucket import TierBucket
-from sprawl.tiers.catalog import SegmentState
+from sprawl.tiers.catalog import Entry, SegmentState
 from sprawl.tiers.orphaned_objects import OrphanedObjects
 from sprawl.tiers.records import TOPIC_IS_GONE, RecordKind
 from sprawl.tiers.segments import object_name, partition_prefix
@@ -86,18 +86,22 @@ class DeletedTopics:
     async def _collect(self, key: TopicIdPartition) -> None:
         now_ms = self._clock.expiry_ms()
         entries = self._catalogs[key].entries
-        referenced = await self._bucket.references.of(key, [entry.segment.id for entry in entries])
         for name in await trashed_names(self._bucket.store, partition_prefix(*key)):
             await self._bucket.erase_segment(name)
         for entry in entries:
             if entry.state is not SegmentState.DELETE_STARTED:
                 await self._write(key, RecordKind.DELETE_STARTED, entry.segment.id)
-            elif now_ms - entry.since_ms >= self._bucket.delete_grace_ms and entry.segment.id not in referenced:
-                await self._bucket.erase_segment(object_name(*key, entry.segment))
-                await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
-                self._bucket.counters.deleted_segments += 1
+            elif now_ms - entry.since_ms >= self._bucket.delete_grace_ms:
+                await self._erase(key, entry)
         if not entries:
             await self._write(key, RecordKind.CLAIM, "")  # all nodes forget the partition
+
+    async def _erase(self, key: TopicIdPartition, entry: Entry) -> None:
+        if (members := await self._bucket.released_segments(key, entry)) is not None:
+            for member in members:
+                await self._bucket.erase_segment(object_name(*key, member.segment))
+            await self._write(key, RecordKind.DELETE_FINISHED, entry.segment.id)
+            self._bucket.counters.deleted_segments += len(members)
 
     async def _write(self, key: TopicIdPartition, kind: RecordKind, segment_id: str) -> None:
         refusal = await self._bucket.write(kind, key, TOPIC_IS_GONE, segment_id=segment_id)

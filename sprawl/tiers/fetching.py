@@ -1,4 +1,4 @@
-"""Fetches manifests and chunks of uploaded segments, once for all readers, and checks them.
+"""Fetches pages of the catalog, manifests and chunks, once for all readers, and checks them.
 
 In: a segment, the numbers of chunks. Out: their bytes: from the cache, or by one ranged request for several in a row.
 Bytes with a wrong checksum are fetched again, and refused if they stay wrong. The number of requests at a time is
@@ -25,6 +25,7 @@ from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.cache import ChunkCache, Name
 from sprawl.tiers.counters import TierCounters
 from sprawl.tiers.manifest import BadSegment, Manifest
+from sprawl.tiers.pages import read_page
 from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
 
 log = logging.getLogger(__name__)
@@ -32,6 +33,8 @@ R = TypeVar("R")
 
 _AT_ONCE: Final = 8
 _MANIFESTS: Final = 64
+_PAGES: Final = 64
+"""A full page takes 0.2 MB."""
 _DAMAGED_TRIES: Final = 3
 _DAMAGE: Final = (Corrupt, NotFound, BadSegment)
 
@@ -57,6 +60,7 @@ class TierFetching:
         self._slots = asyncio.Semaphore(_AT_ONCE)
         self._manifests: OrderedDict[str, Manifest] = OrderedDict()
         self._loading: dict[str, asyncio.Task[Manifest]] = {}
+        self._pages: OrderedDict[str, asyncio.Task[tuple[TierSegment, ...]]] = OrderedDict()
         self._coming: dict[Name, asyncio.Future[Content]] = {}
         self._tasks: set[asyncio.Task[Any]] = set()
 
@@ -70,6 +74,31 @@ class TierFetching:
 
     async def stop(self) -> None:
         await cancel_all(self._tasks)
+
+    # -- pages ----------------------------------------------------------------------------------------------
+
+    def page_now(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment] | None:
+        """Returns None, and begins to fetch the page, if it is not in memory."""
+        loading = self._load_page(key, page)
+        return loading.result() if loading.done() else None
+
+    async def page(self, key: TopicIdPartition, page: TierSegment) -> Sequence[TierSegment]:
+        """Raises `StoreError`."""
+        return await asyncio.shield(self._load_page(key, page))
+
+    def _load_page(self, key: TopicIdPartition, page: TierSegment) -> asyncio.Task[tuple[TierSegment, ...]]:
+        loading = self._pages.pop(page.id, None)
+        if loading is None or (loading.done() and (loading.cancelled() or loading.exception() is not None)):
+            loading = self._spawn(self._fetch_page(key, page))
+        self._pages[page.id] = loading
+        while len(self._pages) > _PAGES and next(iter(self._pages.values())).done():
+            self._pages.popitem(last=False)
+        return loading
+
+    async def _fetch_page(self, key: TopicIdPartition, page: TierSegment) -> tuple[TierSegment, ...]:
+        async with self._slots:
+            self._counters.fetch_requests += 1
+            return await read_page(self._store, key, page)
 
     # -- manifests ------------------------------------------------------------------------------------------
 

@@ -1,4 +1,4 @@
-"""Joins small segments in the tier, because each segment costs memory on every node and space in the backup.
+"""Joins small segments in the tier, because each segment costs requests when it is read, checked or deleted.
 
 A diskless partition with little traffic closes 35,000 segments in a year. Joined, about 80 remain. The joined segment
 has the same batches, and replaces its sources with one record (`catalog.py`). A failure before that changes nothing.
@@ -89,10 +89,11 @@ def segments_to_join(
 
 
 def _is_joinable(entry: Entry, limits: JoinLimits) -> bool:
-    """Returns False for a large segment, and for one that was cut. Also for one without timestamps, because its
+    """Returns False for a page, a large segment, or a cut one. Also for one without timestamps, because its
     retention counts from its upload."""
     segment = entry.segment
-    return segment.size * _FEWEST < limits.size and entry.end_offset == segment.end_offset and segment.max_timestamp > 0
+    is_small = not segment.paged and segment.size * _FEWEST < limits.size
+    return is_small and entry.end_offset == segment.end_offset and segment.max_timestamp > 0
 
 
 class SegmentJoining:

@@ -7,18 +7,19 @@ must list the bucket first.
 
 For each partition the backup names the segments up to the first that is missing there, so that a restore finds a log
 without holes that ends earlier. If a segment was replaced by another copy of the same records, the backup names the
-former one until the new one has arrived.
+former one until the new one has arrived. A page counts as one segment, which is there once all of its own are.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.tiers.catalog import Entry
 from sprawl.tiers.catalogs import Catalogs
+from sprawl.tiers.pages import holding
 from sprawl.tiers.segments import epochs_of
 
 
@@ -66,6 +67,12 @@ def _formerly(spoken_of: Mapping[_Records, Entry], entry: Entry) -> list[Entry]:
     return within if follow and bounds[-1] == end and epochs_of(former.segment for former in within) == epochs else []
 
 
+def _was_paged_otherwise(named: Sequence[Entry], entry: Entry) -> bool:
+    """Returns True if the backup has the entry's first offset, and a page was written or opened there since."""
+    former = holding([backed.segment for backed in named], entry.segment.base_offset)
+    return former is not None and bool(former.paged or entry.segment.paged)
+
+
 @dataclass(slots=True)
 class _Partition:
     there: set[str] = field(default_factory=set)
@@ -77,8 +84,11 @@ class _Partition:
     due: dict[str, DueCopy] = field(default_factory=dict)
     """In the order of their offsets."""
     due_bytes: int = 0
+    due_segments: int = 0
     spoken_of: dict[_Records, Entry] = field(default_factory=dict)
     """The last result of `in_bucket`."""
+    named: list[Entry] = field(default_factory=list)
+    """The same, or nothing after a loss."""
 
 
 class Mirror:
@@ -120,6 +130,7 @@ class Mirror:
         if partition is not None and partition.due.pop(due.entry.segment.id, None) is not None:
             partition.there.add(due.entry.segment.id)
             partition.due_bytes -= due.entry.segment.size
+            partition.due_segments -= due.entry.segment.count
             partition.version = next(self._changes)
 
     def lost(self, key: TopicIdPartition, segment_ids: Iterable[str]) -> None:
@@ -128,6 +139,7 @@ class Mirror:
         if partition is not None:
             gone = set(segment_ids)
             partition.there -= gone
+            partition.named = []
             partition.spoken_of = {
                 of: entry for of, entry in partition.spoken_of.items() if entry.segment.id not in gone
             }
@@ -146,9 +158,12 @@ class Mirror:
         for entry in self._catalogs[key].chain:
             there = [entry] if entry.segment.id in partition.there else _formerly(partition.spoken_of, entry)
             if not there:
+                if _was_paged_otherwise(partition.named, entry):
+                    return partition.named
                 break
             named += there
         partition.spoken_of = {_records(entry): entry for entry in named}
+        partition.named = named
         return named
 
     def behind(self, now_ms: int) -> Behind:
@@ -157,7 +172,7 @@ class Mirror:
         waiting = [partition for partition in partitions if partition.due]
         oldest = min((next(iter(partition.due.values())).entry.since_ms for partition in waiting), default=now_ms)
         return Behind(
-            sum(len(partition.due) for partition in waiting),
+            sum(partition.due_segments for partition in waiting),
             sum(partition.due_bytes for partition in waiting),
             max(now_ms - oldest, 0) / 1000,
         )
@@ -176,6 +191,7 @@ class Mirror:
                 entry.segment.id: partition.due.get(entry.segment.id) or DueCopy(key, entry) for entry in missing
             }
             partition.due_bytes = sum(entry.segment.size for entry in missing)
+            partition.due_segments = sum(entry.segment.count for entry in missing)
             partition.stale = False
         return partition
 

@@ -11,11 +11,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from typing import Final
 
 from sprawl.metadata.image import TopicIdPartition
-from sprawl.objects.contract import Content
+from sprawl.objects.contract import Content, ListedObject
 from sprawl.objects.errors import Corrupt, NotFound, StoreError
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import list_all, stream
@@ -24,7 +24,17 @@ from sprawl.storage.walking import Pace
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.manifest import BadSegment, Manifest
 from sprawl.tiers.mirror import DueCopy, Mirror
-from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name, partition_prefix
+from sprawl.tiers.pages import LostPage, list_outside, list_within, pack_page
+from sprawl.tiers.segments import (
+    LOG,
+    MANIFEST,
+    TierSegment,
+    object_name,
+    objects_of,
+    page_name,
+    pages_prefix,
+    partition_prefix,
+)
 
 log = logging.getLogger(__name__)
 
@@ -52,12 +62,14 @@ class Mirroring:
             for _ in range(_AT_ONCE):
                 tasks.create_task(self._work())
 
-    async def check(self) -> None:
-        """Looks for segments that are missing in the second bucket, and has them copied again. Raises `StoreError`."""
+    async def check(self, resting_pages: Callable[[TopicIdPartition], Sequence[TierSegment]]) -> None:
+        """Looks for segments that are missing in the second bucket, and has them copied again. Leaves out the segments
+        of resting pages. Raises `StoreError`."""
         for key in self._mirror.keys():  # noqa: SIM118 - not a mapping
             segments = [each.segment for each in self._mirror.in_bucket(key)]
             listed = await self._listed(key)
-            suspected = [each for each in segments if each.id not in listed]
+            resting = {page.id for page in resting_pages(key)}
+            suspected = [each for each in segments if each.id not in listed or (each.paged and each.id not in resting)]
             lost = [each.id for each in suspected if not await self._are_there(key, each)]
             if lost:
                 log.warning(
@@ -81,18 +93,43 @@ class Mirroring:
             await sleep(pause_after(failures, _LEAST_PAUSE, _MOST_PAUSE, self._runtime.rng) if failures else _IDLE)
 
     async def _listed(self, key: TopicIdPartition) -> set[str]:
-        """Returns the segments whose objects are both in the second bucket's list."""
-        sizes = {each.key: each.size async for each in list_all(self._second, partition_prefix(*key))}
-        found = set()
-        for entry in self._bucket.catalogs[key].chain:
-            name = object_name(*key, entry.segment)
-            if name + MANIFEST in sizes and sizes.get(name + LOG) == entry.segment.size:
-                found.add(entry.segment.id)
+        """Returns the segments and pages whose objects are in the second bucket's list.
+
+        Puts pages that lack nothing else, or a new owner's backup would end before such a page."""
+        catalog = self._bucket.catalogs[key]
+        chain, pages = catalog.chain, catalog.pages
+        objects = {each.key: each async for each in list_all(self._second, pages_prefix(*key))} if pages else {}
+        async for outside in list_outside(self._second, lambda _: pages, partition_prefix(*key)):
+            objects |= {listed.key: listed for listed in outside}
+        found: set[str] = set()
+        for at, segment in enumerate(entry.segment for entry in chain):
+            if _is_listed(key, segment, objects):
+                found.add(segment.id)
+            elif segment.paged and len(found) == at and await self._has_segments_of(key, segment):
+                await self._put_page(key, segment)
+                found.add(segment.id)
         return found
 
     async def _are_there(self, key: TopicIdPartition, segment: TierSegment) -> bool:
+        if segment.paged:
+            return await self._is_there(page_name(*key, segment)) and await self._has_segments_of(key, segment)
         name = object_name(*key, segment)
         return await self._is_there(name + LOG, segment.size) and await self._is_there(name + MANIFEST)
+
+    async def _has_segments_of(self, key: TopicIdPartition, page: TierSegment) -> bool:
+        try:
+            unlisted = await self._unlisted(key, page)
+        except LostPage as problem:  # the backup here may be the only one that still has these segments
+            log.error("second region: %s", problem)
+            return await self._is_there(page_name(*key, page))
+        for segment in unlisted:
+            if not await self._are_there(key, segment):
+                return False
+        return True
+
+    async def _unlisted(self, key: TopicIdPartition, page: TierSegment) -> list[TierSegment]:
+        objects = await list_within(self._second, key, page)
+        return [part for part in await self._bucket.pages.segments(key, page) if not _is_listed(key, part, objects)]
 
     async def _is_there(self, name: str, size: int | None = None, crc32c: int | None = None) -> bool:
         """Looks the object up, because lists may be outdated."""
@@ -114,7 +151,6 @@ class Mirroring:
             try:
                 await self._copy(due.key, due.entry.segment)
                 self._mirror.copied(due)
-                self._bucket.counters.copied_segments += 1
             except (StoreError, BadSegment) as problem:
                 self._failed(due, problem)
             finally:
@@ -138,6 +174,11 @@ class Mirroring:
 
     async def _copy(self, key: TopicIdPartition, segment: TierSegment) -> None:
         """Raises `StoreError`, `BadSegment`."""
+        if segment.paged:
+            for member in await self._unlisted(key, segment):
+                await self._copy(key, member)
+            await self._put_page(key, segment)
+            return
         name = object_name(*key, segment)
         packed = await self._first.get(name + MANIFEST, crc32c=segment.manifest_crc32c)
         manifest = await self._runtime.in_thread(lambda: Manifest.parse(packed))
@@ -146,6 +187,11 @@ class Mirroring:
             await self._second.abort_uploads(name + LOG)  # left by nodes that died while they copied it
         if not await self._is_there(name + MANIFEST, len(packed), segment.manifest_crc32c):
             await self._second.put(name + MANIFEST, packed, crc32c=segment.manifest_crc32c)
+        self._bucket.counters.copied_segments += 1
+
+    async def _put_page(self, key: TopicIdPartition, page: TierSegment) -> None:
+        packed = pack_page(await self._bucket.pages.segments(key, page))
+        await self._second.put(page_name(*key, page), packed, crc32c=page.manifest_crc32c)
 
     async def _bytes(self, name: str, crc32c: int) -> AsyncIterator[Content]:
         async for piece in stream(self._first, name, crc32c=crc32c):
@@ -153,3 +199,8 @@ class Mirroring:
                 await self._pace.keep(len(piece))
             self._bucket.counters.copied_bytes += len(piece)
             yield piece
+
+
+def _is_listed(key: TopicIdPartition, segment: TierSegment, objects: Mapping[str, ListedObject]) -> bool:
+    names = objects_of(key, segment)
+    return all(name in objects for name in names) and (bool(segment.paged) or objects[names[0]].size == segment.size)

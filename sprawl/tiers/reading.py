@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -21,6 +21,7 @@ from sprawl.objects.contract import Content
 from sprawl.objects.errors import StoreError
 from sprawl.partitions.unified_log import Beginning
 from sprawl.runtime import FilePart
+from sprawl.runtime.tasks import side_by_side
 from sprawl.storage.large_batches import Located, first_record
 from sprawl.storage.producers import ProducerStates
 from sprawl.storage.reading import LogRead
@@ -29,6 +30,7 @@ from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.chunked import Chunks, Missing, beginning_in, read_chunks
 from sprawl.tiers.fetching import TierFetching
 from sprawl.tiers.manifest import BadSegment, Manifest
+from sprawl.tiers.pages import holding
 from sprawl_protocol.batches import headers
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, newest_timestamp
@@ -92,9 +94,8 @@ class TieredRecords:
         return tuple(self._catalogs[self._key].epochs())
 
     def read_now(self, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead | None:
-        entry = self._entry_at(offset, until)
-        manifest = self._fetching.manifest_now(self._key, entry.segment)
-        if manifest is None:
+        entry = self._segment_now(self._entry_at(offset, until), offset)
+        if entry is None or (manifest := self._fetching.manifest_now(self._key, entry.segment)) is None:
             return None
         try:
             chunks = partial(self._fetching.chunk_now, manifest)
@@ -112,6 +113,7 @@ class TieredRecords:
             return LogRead([], 0, offset)  # the requests to the store go on
 
     async def _read(self, entry: Entry, offset: int, max_bytes: int, until: int, minimum_one: bool) -> LogRead:
+        entry = await self._segment(entry, offset)
         manifest = await self._fetching.manifest(self._key, entry.segment)
         until = min(until, entry.end_offset)
         reads_on = self._readers.at(self._key, offset)
@@ -144,11 +146,48 @@ class TieredRecords:
             raise self._missing(offset)
         return entry
 
+    def _segment_now(self, entry: Entry | None, offset: int) -> Entry | None:
+        """Looks into a page. Returns None, and begins to fetch the page, if it is not in memory."""
+        if entry is None or not entry.segment.paged:
+            return entry
+        segments = self._fetching.page_now(self._key, entry.segment)
+        return None if segments is None else entry.member(holding(segments, offset) or segments[0])
+
+    async def _segment(self, entry: Entry, offset: int) -> Entry:
+        """Raises `StoreError`."""
+        if not entry.segment.paged:
+            return entry
+        segments = await self._fetching.page(self._key, entry.segment)
+        return entry.member(holding(segments, offset) or segments[0])
+
+    async def _members(self, entry: Entry) -> list[Entry]:
+        """Raises `StoreError`."""
+        if not entry.segment.paged:
+            return [entry]
+        return list(map(entry.member, await self._fetching.page(self._key, entry.segment)))
+
+    async def chain_around(self, offsets: Iterable[int] | None) -> list[Entry]:
+        """Returns the chain, with segments in place of the pages that have these offsets. None: of all pages.
+
+        Raises `ApiError`."""
+        catalog = self._catalogs[self._key]
+        chain = catalog.chain
+        if offsets is None:
+            offsets = (page.base_offset for page in catalog.pages)
+        members: dict[str, list[Entry]] = {}
+
+        async def read(page: Entry) -> None:
+            members[page.segment.id] = await self._members(page)
+
+        if pages := list(filter(None, map(catalog.page_at, offsets))):
+            await self._told(side_by_side(pages, read, _AHEAD))
+        return [member for entry in chain for member in members.get(entry.segment.id, (entry,))]
+
     async def put_aside(self, read: LogRead) -> FilePart | None:
         return await self._fetching.put_aside(read.buffers)
 
     def expect(self, offset: int, max_bytes: int) -> None:
-        entry = self._catalogs[self._key].at_or_after(offset)
+        entry = self._segment_now(self._catalogs[self._key].at_or_after(offset), offset)
         if entry is None:
             return
         manifest = self._fetching.manifest_now(self._key, entry.segment)
@@ -168,7 +207,8 @@ class TieredRecords:
         if nearest is not None and nearest - here <= _AHEAD // 2:
             self._fetching.ahead(self._key, manifest, nearest, _AHEAD)
         elif last - here < _AHEAD:
-            following = self._catalogs[self._key].at_or_after(manifest.segment.end_offset)
+            end = manifest.segment.end_offset
+            following = self._segment_now(self._catalogs[self._key].at_or_after(end), end)
             coming = None if following is None else self._fetching.manifest_now(self._key, following.segment)
             if coming is not None and not self._fetching.has(coming.segment, 0):
                 self._fetching.ahead(self._key, coming, 0, _AHEAD)
@@ -189,22 +229,27 @@ class TieredRecords:
     async def first_at_or_after(self, timestamp: int, from_offset: int) -> Located | None:
         try:
             async with asyncio.timeout(self._timeouts().search):
-                return await self._told(self._search(timestamp, from_offset))
+                return await self._told(self._search(self._catalogs[self._key].chain, timestamp, from_offset))
         except TimeoutError:
             raise ApiError(ErrorCode.REQUEST_TIMED_OUT, "the cloud tier did not answer in time: retry") from None
 
     async def newest(self, from_offset: int) -> Located | None:
-        chain = [entry for entry in self._catalogs[self._key].chain if entry.end_offset > from_offset]
+        chain = [entry for entry in await self.chain_around([from_offset]) if entry.end_offset > from_offset]
         largest = max((entry.segment.max_timestamp for entry in chain), default=-1)
         return None if largest < 0 else await self.first_at_or_after(largest, from_offset)
 
-    async def _search(self, timestamp: int, from_offset: int) -> Located | None:
-        for entry in self._catalogs[self._key].chain:
+    async def _search(self, chain: Sequence[Entry], timestamp: int, from_offset: int) -> Located | None:
+        for entry in chain:
             if entry.segment.max_timestamp < timestamp or entry.end_offset <= from_offset:
                 continue
-            manifest = await self._fetching.manifest(self._key, entry.segment)
-            number = manifest.chunk_with_time(timestamp, manifest.chunk_of(from_offset))
-            found = None if number is None else await self._search_in(entry, manifest, number, timestamp, from_offset)
+            if entry.segment.paged:
+                found = await self._search(await self._members(entry), timestamp, from_offset)
+            else:
+                manifest = await self._fetching.manifest(self._key, entry.segment)
+                number = manifest.chunk_with_time(timestamp, manifest.chunk_of(from_offset))
+                found = (
+                    None if number is None else await self._search_in(entry, manifest, number, timestamp, from_offset)
+                )
             if found is not None:
                 return found
         return None
@@ -230,9 +275,8 @@ class TieredRecords:
 
     def beginning_now(self) -> Beginning | None:
         catalog = self._catalogs[self._key]
-        if not catalog.chain:
+        if not catalog.length or (last := self._segment_now(catalog.chain[-1], catalog.end_offset - 1)) is None:
             return None
-        last = catalog.chain[-1]
         producers = ProducerStates()
         if last.end_offset >= last.segment.end_offset:
             manifest = self._fetching.manifest_now(self._key, last.segment)
@@ -246,7 +290,8 @@ class TieredRecords:
         """Returns the end of the tier's records, which must have some. Raises `StoreError`, `ValueError`."""
         while (found := self.beginning_now()) is None:
             try:
-                await self._fetching.manifest(self._key, self._catalogs[self._key].chain[-1].segment)
+                last = await self._segment(self._catalogs[self._key].chain[-1], self.end_offset - 1)
+                await self._fetching.manifest(self._key, last.segment)
             except BadSegment as problem:
                 raise ValueError(f"the last segment in the tier: {problem}") from problem
         return found

@@ -41,6 +41,10 @@ class RecordKind(Enum):
     effect after the next leader's claim, too."""
     START = "start"
     """The log begins at `offset`: DeleteRecords removed earlier records."""
+    PAGE_WRITTEN = "page-written"
+    """The page `segment` takes the place of the entries within its offsets. `replaces` is their digest."""
+    PAGE_OPENED = "page-opened"
+    """The `segments` of a page take its place again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,6 +66,7 @@ class TierRecord:
     dated: int = -1
     """For a finished copy: from here on it may have records that compaction had removed before."""
     section: str = ""
+    segments: tuple[TierSegment, ...] = ()
 
     @classmethod
     def now(
@@ -102,6 +107,8 @@ class TierRecord:
             fields["dated"] = self.dated
         if self.section:
             fields["section"] = self.section
+        if self.segments:
+            fields["segments"] = [segment.to_json() for segment in self.segments]
         return json.dumps(fields, separators=(",", ":")).encode()
 
     @classmethod
@@ -126,6 +133,7 @@ class TierRecord:
                 str(fields.get("replaces", "")),
                 int(fields.get("dated", -1)),
                 str(fields.get("section", "")),
+                tuple(map(TierSegment.from_json, fields.get("segments", ()))),
             )
         except MALFORMED_JSON as error:
             raise ValueError(f"not a record of the tier: {error!r}") from error

@@ -1,6 +1,7 @@
 """Plans a restore each hour, from the bucket alone, and reads a sample of its segments. Runs on the controller.
 
 All other figures of the backup tell what the nodes have written. Only this one tells what the bucket still has.
+Of the segments in pages, it lists only those of a few pages.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import heapq
 import logging
 from asyncio.tasks import sleep
 from functools import partial
+from hashlib import sha256
 from typing import Final
 
 from crc32c import crc32c
@@ -20,12 +22,12 @@ from sprawl.objects.store import ObjectStore
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup import CLUSTER, BadBackup, section_key
-from sprawl.tiers.backup_reading import read_backup
+from sprawl.tiers.backup_pages import list_backed
+from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.restorable import read_manifest, read_restorable
 from sprawl.tiers.restore import RestorePlan
-from sprawl.tiers.segments import LOG, TierSegment, object_name
-from sprawl.tiers.verify_bucket import list_segments
+from sprawl.tiers.segments import LOG, SegmentName, TierSegment, object_name
 
 log = logging.getLogger(__name__)
 
@@ -34,6 +36,7 @@ _AFTER_PROBLEM_SECONDS: Final = 300.0
 _SETTLE_SECONDS: Final = 45.0
 """Time in which a running cluster renews all sections of its backup."""
 _SAMPLED_SEGMENTS: Final = 8
+_SAMPLED_PAGES: Final = 8
 _UNREADABLE: Final = "unreadable"
 _NAMED_MOST: Final = 5
 
@@ -42,7 +45,10 @@ async def rehearse_restore(store: ObjectStore, runtime: Runtime, seed: bytes) ->
     """Returns the problems, by keys that last while they do. The same `seed` reads the same sample."""
     try:
         backup = await read_backup(store)
-        contents = await read_restorable(store, backup, await list_segments(store), deep=False)
+        pages = await runtime.in_thread(partial(_sampled_pages, backup, seed))
+        contents = await read_restorable(
+            store, *await list_backed(store, backup, named=pages, only_named=True), deep=False
+        )
         sample = await runtime.in_thread(partial(_sample, contents.plan, seed))
         problems: dict[object, str] = {damage.segment_id: damage.what for damage in contents.plan.damages}
         problems.update(contents.unreadable.items())
@@ -59,12 +65,19 @@ async def rehearse_restore(store: ObjectStore, runtime: Runtime, seed: bytes) ->
     return problems
 
 
+def _sampled_pages(backup: Backup, seed: bytes) -> list[SegmentName]:
+    """Draws by offset, because the last page gets another id when it grows."""
+    pages = (SegmentName.of(key, page) for key, partition in backup.tier.items() for page in partition.pages)
+    return heapq.nsmallest(_SAMPLED_PAGES, pages, key=lambda page: sha256(seed + repr(page[:2]).encode()).digest())
+
+
 def _sample(plan: RestorePlan, seed: bytes) -> list[tuple[TopicIdPartition, TierSegment]]:
     segments = (
         ((topic.topic.id, partition.index), backed.segment)
         for topic in plan.topics
         for partition in topic.partitions
         for backed in partition.segments
+        if not backed.segment.paged
     )
     return heapq.nsmallest(_SAMPLED_SEGMENTS, segments, key=lambda pair: crc32c(seed + pair[1].id.encode()))
 

@@ -17,11 +17,12 @@ from sprawl.diskless.tails import LeftRecords, find_left_records
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, TopicIdPartition
 from sprawl.objects.contract import ListedObject
 from sprawl.objects.store import ObjectStore
-from sprawl.tiers.backup import BackedTopic
+from sprawl.tiers.backup import BackedSegment, BackedTopic
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.manifest import BadSegment, Manifest, Origin
-from sprawl.tiers.restore import Loss, RestorePlan, plan_restore
+from sprawl.tiers.pages import read_page
+from sprawl.tiers.restore import Damage, Loss, RestoredPartition, RestorePlan, plan_restore
 from sprawl.tiers.segments import MANIFEST, TierSegment, object_name
 
 _OWN_TOPICS: Final = INTERNAL_TOPICS | {METADATA_TOPIC}
@@ -57,7 +58,7 @@ class Restorable:
 async def read_restorable(
     store: ObjectStore, backup: Backup, segments: Mapping[str, ListedObject], *, deep: bool = True
 ) -> Restorable:
-    """`segments`: all objects below `topics/`. `deep`: reads all records of journals. Raises `StoreError`."""
+    """`segments`: the objects from `list_backed`. `deep`: reads all records of journals. Raises `StoreError`."""
     left, unreadable = await find_left_records(store, deep=deep)
     later = await find_later_segments(store, backup, segments)
     last_partitions = [(origin.topic_id, origin.partitions - 1) for origin in later.origins]
@@ -88,11 +89,34 @@ async def read_restorable(
 
 
 async def read_manifest(store: ObjectStore, key: TopicIdPartition, segment: TierSegment) -> Manifest:
-    """Raises `BadSegment`, `StoreError`."""
+    """Reads that of the last segment for a page. Raises `BadSegment`, `StoreError`."""
+    if segment.paged:
+        segment = (await read_page(store, key, segment))[-1]
     raw = await store.get(object_name(*key, segment) + MANIFEST)
     if crc32c(raw) != segment.manifest_crc32c:
         raise BadSegment("wrong checksum")
     return Manifest.parse(raw)
+
+
+async def open_damaged_pages(store: ObjectStore, plan: RestorePlan, damages: Sequence[Damage]) -> RestorePlan:
+    """Lets `leave_out` find damaged segments that only a page lists. Raises `StoreError`."""
+
+    async def opened(topic_id: UUID, partition: RestoredPartition) -> RestoredPartition:
+        key, chain = (topic_id, partition.index), list[BackedSegment]()
+        offsets = [damage.base_offset for damage in damages if damage.key == key]
+        for backed in partition.segments:
+            page = backed.segment
+            if page.paged and any(page.base_offset <= offset < page.end_offset for offset in offsets):
+                chain += [BackedSegment(part, part.end_offset) for part in await read_page(store, key, page)]
+            else:
+                chain.append(backed)
+        return replace(partition, segments=tuple(chain))
+
+    topics = [
+        replace(topic, partitions=tuple([await opened(topic.topic.id, part) for part in topic.partitions]))
+        for topic in plan.topics
+    ]
+    return replace(plan, topics=tuple(topics))
 
 
 def _grown_topics(backup: Backup, partitions: Iterable[TopicIdPartition]) -> dict[UUID, BackedTopic]:

@@ -26,7 +26,7 @@ from sprawl.metadata.recoveries import LEADER_EPOCHS_SKIPPED
 from sprawl.tiers.backup import BackedPartition, BackedSegment, BackedTopic, LogExtent
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.records import RecordKind, TierRecord
-from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl.tiers.segments import TierSegment, objects_of, page_name
 from sprawl_protocol.records import headers
 
 OFFSETS_TOPIC: Final = "__consumer_offsets"
@@ -55,6 +55,8 @@ class Damage:
     key: TopicIdPartition
     segment_id: str
     what: str
+    base_offset: int = -1
+    """Given if a page of the plan may list the segment."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,7 +108,7 @@ class RestorePlan:
 def plan_restore(
     backup: Backup, sizes: Mapping[str, int], left: Mapping[TopicIdPartition, Sequence[LeftRecords]] | None = None
 ) -> RestorePlan:
-    """`sizes`: sizes of all objects below `topics/`, by their keys. `left`: what journals have of diskless topics."""
+    """`sizes`: of the objects from `list_backed`, by their keys. `left`: what journals have of diskless topics."""
     topics = [topic for topic in backup.cluster.topics if topic.name not in INTERNAL_TOPICS]
     topics.sort(key=lambda topic: topic.name)
     return RestorePlan(backup, tuple(_topic(backup, topic, sizes, left or {}) for topic in topics))
@@ -262,7 +264,7 @@ def _kept_segments(traces: _Traces, sizes: Mapping[str, int]) -> tuple[list[Back
 
     A cluster deletes no object that its backup names, and deletes the manifest of a segment first."""
     needed = [backed for backed in traces.chain if backed.end_offset > traces.log_start]
-    first = next((at for at, backed in enumerate(needed) if _objects(traces.key, backed)[1] in sizes), 0)
+    first = next((at for at, backed in enumerate(needed) if objects_of(traces.key, backed.segment)[-1] in sizes), 0)
     why = "deleted from the bucket by another program, such as a lifecycle rule"
     losses = [
         Loss(max(backed.segment.base_offset, traces.log_start), backed.end_offset, why, expected=False)
@@ -318,17 +320,16 @@ def newest_section(sections: Iterable[LeftRecords], chain: Sequence[BackedSegmen
     return max(current, key=lambda left: (left.leader_epoch, left.end_offset, -left.base_offset), default=None)
 
 
-def _objects(key: TopicIdPartition, backed: BackedSegment) -> tuple[str, str]:
-    name = object_name(*key, backed.segment)
-    return name + LOG, name + MANIFEST
-
-
 def _damages(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[Damage]:
     return (Damage(key, backed.segment.id, what) for what in _wrong(key, backed, sizes))
 
 
 def _wrong(key: TopicIdPartition, backed: BackedSegment, sizes: Mapping[str, int]) -> Iterable[str]:
-    log, manifest = _objects(key, backed)
+    if backed.segment.paged:
+        if (page := page_name(*key, backed.segment)) not in sizes:
+            yield f"{page} is missing or damaged, and so is a manifest of its {backed.segment.paged} segments"
+        return
+    log, manifest = objects_of(key, backed.segment)
     if log not in sizes:
         yield f"{log} is missing"
     elif sizes[log] != backed.segment.size:

@@ -37,6 +37,7 @@ from sprawl.tiers.backup import (
 from sprawl.tiers.former_objects import FormerObjects, note_inherited
 from sprawl.tiers.restorable import Restorable
 from sprawl.tiers.restore import OFFSETS_TOPIC, RestorePlan
+from sprawl.tiers.segments import TierSegment
 from sprawl.tiers.topic import home_of
 
 
@@ -86,7 +87,7 @@ async def inherit(
     store: ObjectStore,
     recovery_id: str,
     contents: Restorable,
-    used: Collection[str],
+    used: Mapping[TopicIdPartition, Sequence[TierSegment]],
     ends: Mapping[TopicIdPartition, int],
     deleted: Collection[str] = (),
 ) -> None:
@@ -97,7 +98,9 @@ async def inherit(
         needless -= {left.section.rpartition("/")[0] for left in sections if left.end_offset > ends.get(key, -1)}
     if (marker := await read_marker(store)) is not None:
         needless -= await FormerObjects.of_owner(store, marker).kept(needless)  # from an earlier recovery
-    await note_inherited(store, recovery_id, {*used, *needless})
+    ids = {segment.id for chain in used.values() for segment in chain if not segment.paged}
+    pages = {key: [segment for segment in chain if segment.paged] for key, chain in used.items()}
+    await note_inherited(store, recovery_id, ids | needless, pages)
 
 
 async def uncover_journals(store: ObjectStore, sections: Iterable[LeftRecords]) -> None:

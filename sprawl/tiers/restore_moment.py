@@ -7,7 +7,7 @@ later one may have had records in the lost end of another partition: the bucket 
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -25,6 +25,7 @@ from sprawl.tiers.backup import CLUSTER, NODE, BackedSegment, BackedTopic
 from sprawl.tiers.backup_history import left_out_key, log_key
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment
+from sprawl.tiers.pages import read_page
 from sprawl.tiers.restorable import read_manifest
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan
 from sprawl.tiers.segments import LOG, object_name
@@ -113,12 +114,12 @@ async def find_doubtful_transactions(
         ends = (seen for seen in _committed_ends(plan.backup, key) if seen[0] <= moment.time_ms)
         _, since = max(ends, default=(0, 0))
         late = _LateTransactions(since)
-        first = max(sum(backed.end_offset <= since for backed in partition.segments) - 1, 0)
-        for backed in partition.segments[first:]:
+        async for backed in _segments_since(store, key, partition.segments, since):
             try:
                 await _read_segment(store, key, backed, late)
             except (BadSegment, Corrupt, ProtocolError) as problem:
-                damages.append(Damage(key, backed.segment.id, f"{object_name(*key, backed.segment)}: {problem}"))
+                what = f"{object_name(*key, backed.segment)}: {problem}"
+                damages.append(Damage(key, backed.segment.id, what, backed.segment.base_offset))
         if partition.left is not None and partition.left.has_transactions:
             journal, _, section = partition.left.section.rpartition("/")
             for number in range(partition.left.first, partition.left.until):
@@ -129,6 +130,19 @@ async def find_doubtful_transactions(
             for producer_id, spans in late.by_producer().items()
         ]
     return doubtful, damages
+
+
+async def _segments_since(
+    store: ObjectStore, key: TopicIdPartition, chain: Sequence[BackedSegment], offset: int
+) -> AsyncIterator[BackedSegment]:
+    """Begins with the last segment before the offset."""
+    for backed in chain[max(sum(backed.end_offset <= offset for backed in chain) - 1, 0) :]:
+        if backed.segment.paged:
+            members = [BackedSegment(part, part.end_offset) for part in await read_page(store, key, backed.segment)]
+            async for member in _segments_since(store, key, members, offset):
+                yield member
+        else:
+            yield backed
 
 
 class _LateTransactions:

@@ -2,7 +2,7 @@
 
 In: segments of the partitions that this node leads. Out: a call for each that is missing or damaged. Reads one segment
 after the other, at a limited pace. Each segment has its own time in every interval, which follows from its id. So a new
-leader, or a node that restarts, needs no saved state and does not begin again.
+leader, or a node that restarts, needs no saved state and does not begin again. The segments of a page share its time.
 """
 
 from __future__ import annotations
@@ -17,10 +17,12 @@ from crc32c import crc32c
 
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import StoreError
+from sprawl.runtime.turns import in_turns
 from sprawl.storage.walking import Pace
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import SegmentState
-from sprawl.tiers.segments import TierSegment
+from sprawl.tiers.pages import LostPage
+from sprawl.tiers.segments import SegmentName, TierSegment
 from sprawl.tiers.verify import read_through
 
 log = logging.getLogger(__name__)
@@ -53,30 +55,38 @@ class TierScrubber:
         if self._interval_ms < 0:
             await asyncio.Event().wait()
         clock = self._bucket.runtime.clock
-        since, missed = clock.wall_ms(), set[str]()
+        since, missed = clock.wall_ms(), dict[TopicIdPartition, list[TierSegment]]()
         while True:
             await sleep(min(_LOOK_SECONDS, self._interval_ms / 1000 / _LOOKS))
-            now, before, missed = clock.wall_ms(), missed, set()
+            now, before, missed = clock.wall_ms(), missed, {}
             for key in self._led():
-                for entry in self._bucket.catalogs[key].chain:
-                    id_ = entry.segment.id
-                    due = id_ in before or is_due(id_, since, now, self._interval_ms)
-                    if due and not await self._look(key, entry.segment):
-                        missed.add(id_)
+                chain = (entry.segment for entry in self._bucket.catalogs[key].chain)
+                due = [part async for part in in_turns(chain) if is_due(part.id, since, now, self._interval_ms)]
+                for segment in dict.fromkeys([*before.get(key, ()), *due]):
+                    missed.setdefault(key, []).extend(await self._look(key, segment))
             since = now
 
-    async def _look(self, key: TopicIdPartition, segment: TierSegment) -> bool:
-        """Returns False if the store did not answer."""
+    async def _look(self, key: TopicIdPartition, segment: TierSegment) -> list[TierSegment]:
+        """Reads a segment, or all of a page. Returns those for which the store did not answer."""
         bucket = self._bucket
         try:
+            if not await self._is_readable(key, segment):
+                return []
+            if segment.paged:
+                members = await bucket.pages.segments(key, segment)
+                return [missed for member in members for missed in await self._look(key, member)]
             findings = await read_through(bucket.store, bucket.runtime, key, segment, self._came, _READ_BYTES)
+            if findings and await self._is_readable(key, segment):
+                self._found(key, segment, f"{findings[0].object}: {findings[0].kind}, {findings[0].cause}")
+        except LostPage as problem:
+            log.error("%s-%d: %s", *key, problem)
         except StoreError as problem:
             log.info("segment %s not checked, retrying later: %s", segment.id, problem)
-            return False
-        there = bucket.catalogs[key].get(segment.id)
-        if findings and there is not None and there.state is SegmentState.COPY_FINISHED:
-            self._found(key, segment, f"{findings[0].object}: {findings[0].kind}, {findings[0].cause}")
-        return True
+            return [segment]
+        return []
+
+    async def _is_readable(self, key: TopicIdPartition, segment: TierSegment) -> bool:
+        return await self._bucket.state_of(SegmentName.of(key, segment)) is SegmentState.COPY_FINISHED
 
     async def _came(self, size: int) -> None:
         self._bucket.counters.scrubbed_bytes += size

@@ -130,7 +130,7 @@ class SecondRegion:
         while True:
             await sleep(self._config.sprawl_tier_orphan_grace_ms / 1000)
             try:
-                await self._mirroring.check()
+                await self._mirroring.check(self._orphaned_objects.resting_pages)
                 await self._orphaned_objects.clean_up()
             except _ERRORS as problem:
                 log.warning("second region: check not finished, retrying: %s", str(problem) or repr(problem))

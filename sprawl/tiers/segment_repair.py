@@ -86,6 +86,9 @@ class TierSegmentRepair:
         key = (partition.topic_id, partition.index)
         for damage in self.damages.due(key, self._clock.monotonic()):
             entry = catalog.get(damage.segment_id)
+            if entry is None and catalog.page_at(damage.base_offset) is not None:  # `paging.py` opens the page
+                damage.not_before = self._clock.monotonic() + _LEAST_PAUSE
+                continue
             if entry is None or entry.state is not SegmentState.COPY_FINISHED:
                 self.damages.over(key, damage.segment_id)
                 continue
@@ -248,6 +251,7 @@ _MOST_PAUSE: Final = 3600.0
 @dataclass(slots=True)
 class DamagedSegment:
     segment_id: str
+    base_offset: int
     what: str
     tries: int = 0
     not_before: float = 0.0
@@ -264,13 +268,16 @@ class DamagedSegments:
     def __len__(self) -> int:
         return sum(map(len, self._known.values()))
 
-    def found(self, key: TopicIdPartition, segment_id: str, what: str) -> bool:
+    def found(self, key: TopicIdPartition, segment_id: str, base_offset: int, what: str) -> bool:
         """Returns True if the damage was not known."""
         known = self._known.setdefault(key, {})
         if segment_id in known:
             return False
-        known[segment_id] = DamagedSegment(segment_id, what)
+        known[segment_id] = DamagedSegment(segment_id, base_offset, what)
         return True
+
+    def offsets(self, key: TopicIdPartition) -> set[int]:
+        return {damage.base_offset for damage in self._known.get(key, {}).values()}
 
     def due(self, key: TopicIdPartition, now: float) -> list[DamagedSegment]:
         return [each for each in self._known.get(key, {}).values() if each.not_before <= now]

@@ -83,14 +83,26 @@ def offset_prefix(topic_id: UUID, partition: int, offset: int) -> str:
     return f"{partition_prefix(topic_id, partition)}{offset:020d}"
 
 
+def pages_prefix(topic_id: UUID, partition: int) -> str:
+    return f"{PAGES}{topic_id}/{partition}/"
+
+
 def page_name(topic_id: UUID, partition: int, page: TierSegment) -> str:
-    return f"{PAGES}{topic_id}/{partition}/{page.base_offset:020d}-{page.id}{_PAGE}"
+    return f"{pages_prefix(topic_id, partition)}{page.base_offset:020d}-{page.id}{_PAGE}"
 
 
 def object_name(topic_id: UUID, partition: int, segment: TierSegment) -> str:
     """Returns the name without its ending. Names sort in the order of offsets."""
     assert not segment.paged, "`PageReader.walk` yields the segments of a page"
     return f"{offset_prefix(topic_id, partition, segment.base_offset)}-{segment.id}"
+
+
+def objects_of(key: tuple[UUID, int], segment: TierSegment) -> tuple[str, ...]:
+    """Returns batches and manifest of a segment, or the object of a page."""
+    if segment.paged:
+        return (page_name(*key, segment),)
+    name = object_name(*key, segment)
+    return name + LOG, name + MANIFEST
 
 
 def parse_object_name(key: str) -> tuple[UUID, int, str] | None:
@@ -114,6 +126,10 @@ class SegmentName(NamedTuple):
     key: tuple[UUID, int]
     base_offset: int
     id: str
+
+    @classmethod
+    def of(cls, key: tuple[UUID, int], segment: TierSegment) -> Self:
+        return cls(key, segment.base_offset, segment.id)
 
     @classmethod
     def parse(cls, object_key: str) -> Self | None:

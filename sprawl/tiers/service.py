@@ -55,6 +55,7 @@ from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.hot_segments import HotSegmentCache, HotSegments
 from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.owned_partitions import OwnedPartitions
+from sprawl.tiers.paging import pages_are_on, turn_pages_on
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
 from sprawl.tiers.rehearsal import RestoreRehearsals
 from sprawl.tiers.scrubber import TierScrubber
@@ -73,6 +74,7 @@ _SHORT_PROBE_PAUSE: Final = 2.0
 _LAST_BACKUP_SECONDS: Final = 2.0
 _LEAST_BACKUP_SECONDS: Final = 0.25
 _LOST_MARKER_SECONDS: Final = 86_400.0
+_LOOKS_FOR_PAGES: Final = 5
 _MONTH: Final = 30 * 86_400
 _PLACED_SHARE: Final = 0.5
 """Share of the cache for segments that are read often. The rest is for chunks that were read last."""
@@ -189,6 +191,10 @@ class TierService:
         """Returns True if the store has answered, and is fit for the tier."""
         return self._probed_store.is_set()
 
+    @property
+    def is_loading(self) -> bool:
+        return self._topic.is_loading
+
     def lead_diskless(
         self, lifecycle: BrokerLifecycle, logs: LogManager, partitions: PartitionManager, others: JournalNames | None
     ) -> None:
@@ -273,7 +279,7 @@ class TierService:
 
     def _found_damaged(self, key: TopicIdPartition, segment: TierSegment, what: str) -> None:
         """Notes damage if this node leads the partition, because its leader repairs it."""
-        if key in self._led() and self.damages.found(key, segment.id, what):
+        if key in self._led() and self.damages.found(key, segment.id, segment.base_offset, what):
             log.error("%s-%d, offsets %d to %d in the tier: %s", *key, segment.base_offset, segment.end_offset, what)
 
     def tiered_until(self, log: Log) -> int:
@@ -292,6 +298,8 @@ class TierService:
             tasks.create_task(self._ages.run())
             tasks.create_task(self._rehearsals.run())
             tasks.create_task(self._condensing().run())
+            size, look_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
+            tasks.create_task(turn_pages_on(self._quorum, self.catalogs, size, _LOOKS_FOR_PAGES * look_ms / 1000))
             if self.diskless is not None:
                 tasks.create_task(self.diskless.run())
             while True:
@@ -317,7 +325,7 @@ class TierService:
                 tasks.create_task(self._first_backups.run())
                 tasks.create_task(TierScrubber(interval_ms, rate, bucket, self._led, self._found_damaged).run())
                 for former in self.former.values():
-                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, self._uses))
+                    tasks.create_task(former.watch(lambda: self._quorum.leading, self._topic_names, bucket.has))
                 if self.diskless is not None:
                     tasks.create_task(self.diskless.sweep())
                 if self._cache is not None:
@@ -410,8 +418,8 @@ class TierService:
         former = FormerObjects(store, self._store, lambda: last_recovery_id(self._quorum.image))
         return self.former.setdefault(store.url, former)
 
-    def _uses(self, topic_id: UUID, partition: int, segment_id: str) -> bool:
-        return self.catalogs[topic_id, partition].get(segment_id) is not None
+    def _page_segments(self) -> int:
+        return self._config.sprawl_tier_page_segments if pages_are_on(self._quorum.image) else 0
 
     def _topic_names(self) -> dict[UUID, str]:
         return {topic.id: name for name, topic in self._quorum.image.topics.items()}
@@ -439,6 +447,7 @@ class TierService:
             config.sprawl_tier_upload_timeout_ms / 1000,
             self._ages,
             self._unwritten,
+            self._page_segments,
         )
         return Archivers(self._partitions, dependencies, config.remote_log_manager_task_interval_ms / 1000)
 

@@ -79,6 +79,8 @@ class TierTopic:
         """Partitions whose first records were deleted before this node read them."""
         self._problems: dict[int, str] = {}
         """Reasons why partitions of the topic cannot be read."""
+        self._loaded: set[int] = set()
+        """Partitions of the topic whose end this node has reached since its start."""
         self._changed = asyncio.Event()
 
     # -- writing --------------------------------------------------------------------------------------------
@@ -118,6 +120,12 @@ class TierTopic:
         return image.topics[TIER_TOPIC]
 
     # -- reading --------------------------------------------------------------------------------------------
+
+    @property
+    def is_loading(self) -> bool:
+        """Returns True while this node reads the records from before its start. Waiting helps no partition without a
+        leader, so these do not count."""
+        return any(partition.leader >= 0 and partition.index not in self._loaded for partition in self._partitions())
 
     def up_to_date(self, topic_id: UUID, partition: int, since: float) -> bool:
         """Returns True if this node has read all records about that partition at some time after `since`
@@ -164,6 +172,8 @@ class TierTopic:
         try:
             while True:
                 self._changed.clear()
+                if not self._partitions():
+                    self._loaded.update(range(PARTITIONS))  # a new topic has nothing to load
                 for leader in {partition.leader for partition in self._partitions()} - {-1}:
                     led = [partition.index for partition in self._partitions() if partition.leader == leader]
                     before, reader = readers.get(leader, ([], None))
@@ -196,7 +206,9 @@ class TierTopic:
                 await client.find()
                 await self._ask_for_ends(client, led)
                 fetched = await client.fetch(
-                    {index: self.position(index) for index in led}, committed=False, wait_ms=_WAIT_MS
+                    {index: self.position(index) for index in led},
+                    committed=False,
+                    wait_ms=_WAIT_MS if self._loaded.issuperset(led) else 0,
                 )
                 taken = [self._taken(data, client.leaders[data.partition_index].epoch) for data in fetched]
                 if not all(taken):
@@ -253,6 +265,7 @@ class TierTopic:
                         self._apply(index, record.offset, bytes(record.key or b""), bytes(record.value))
                 self._next[index] = header.next_offset
         if self.position(index) >= data.high_watermark:
+            self._loaded.add(index)
             if index in self._catching_up:
                 log.warning("%s-%d: waiting for the snapshot that replaces its deleted records", TIER_TOPIC, index)
             elif self._established.get(index) == leader_epoch and self._surely_leading():

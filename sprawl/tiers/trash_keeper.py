@@ -19,7 +19,7 @@ from sprawl.partitions.partition import Partition
 from sprawl.runtime.turns import in_turns
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, SegmentState
-from sprawl.tiers.segments import LOG, parse_object_name
+from sprawl.tiers.segments import LOG, SegmentName, parse_object_name
 from sprawl.tiers.trash import TrashNote, read_notes, trashed_names
 from sprawl_protocol.errors import ApiError
 
@@ -89,9 +89,9 @@ class TrashKeeper:
             sizes[note.topic_id] += note.size
             if self._is_over(note, led.get(note.key)):
                 over.append(note)
-        of_former_cluster = await self._bucket.former.kept([note.segment_id for note in over])
+        of_former_cluster = await self._bucket.former.kept_of([note.name + LOG for note in over])
         for note in over:
-            if note.segment_id not in of_former_cluster and not await self._is_used(note):
+            if note.name + LOG not in of_former_cluster and not await self._is_used(note):
                 await self._trash.erase(note.name)
                 sizes[note.topic_id] -= note.size
         self.bytes_by_topic = dict(+sizes)
@@ -118,6 +118,6 @@ class TrashKeeper:
 
     async def _is_used(self, note: TrashNote) -> bool:
         """A recovery may have taken the segment into use before its manifest was gone."""
-        entry = self._bucket.catalogs[note.key].get(note.segment_id)
-        is_readable = entry is not None and entry.state is SegmentState.COPY_FINISHED
-        return is_readable or bool(await self._bucket.references.of(note.key, [note.segment_id]))
+        name = SegmentName(note.key, note.base_offset, note.segment_id)
+        is_readable = await self._bucket.state_of(name) is SegmentState.COPY_FINISHED
+        return is_readable or bool(await self._bucket.references.of([name]))

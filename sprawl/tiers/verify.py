@@ -28,7 +28,7 @@ from sprawl.runtime.durations import duration_text
 from sprawl.tiers.backup import BACKUP, BackedPartition, Completeness
 from sprawl.tiers.backup_reading import Backup
 from sprawl.tiers.manifest import BadSegment, Manifest
-from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name
+from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name, objects_of, page_name
 
 _READ_BYTES: Final = 8 * 1024 * 1024
 
@@ -55,13 +55,12 @@ class TierVerdict:
 
 
 def check_list(backup: Backup, there: Mapping[str, ListedObject], *, orphans_before_ms: int) -> TierVerdict:
-    """Finds missing, wrong and orphaned objects. `there`: all objects below `topics/`."""
+    """Finds missing, wrong and orphaned objects. `there`: the objects from `list_backed`."""
     findings: list[TierFinding] = []
     spoken_of: set[str] = set()
     for partition in backup.tier.values():
         for backed in partition.segments:
-            name = object_name(*partition.key, backed.segment)
-            spoken_of |= {name + LOG, name + MANIFEST}
+            spoken_of.update(objects_of(partition.key, backed.segment))
             findings += _listed_wrong(partition.key, backed.segment, there)
         findings += _holes(partition, backup)
     unknown_objects = [each for key, each in there.items() if key not in spoken_of]
@@ -89,10 +88,7 @@ def check_age(complete: Completeness | None, now_ms: int) -> list[TierFinding]:
 def still_spoken_of(findings: Iterable[TierFinding], backup: Backup) -> tuple[TierFinding, ...]:
     """Returns the findings that hold for a newer backup, too: a segment that was deleted meanwhile is not missing."""
     names = {
-        object_name(*each.key, one.segment) + ending
-        for each in backup.tier.values()
-        for one in each.segments
-        for ending in (LOG, MANIFEST)
+        name for each in backup.tier.values() for one in each.segments for name in objects_of(each.key, one.segment)
     }
     return tuple(each for each in findings if (each.kind is Trouble.ORPHANED) != (each.object in names))
 
@@ -100,7 +96,12 @@ def still_spoken_of(findings: Iterable[TierFinding], backup: Backup) -> tuple[Ti
 def _listed_wrong(
     key: TopicIdPartition, segment: TierSegment, there: Mapping[str, ListedObject]
 ) -> Iterable[TierFinding]:
-    name, offsets = object_name(*key, segment), (segment.base_offset, segment.end_offset)
+    offsets = (segment.base_offset, segment.end_offset)
+    if segment.paged:
+        if (page := page_name(*key, segment)) not in there:
+            yield finding_in(Trouble.MISSING, page, key, *offsets, "a manifest is lost too, so it cannot be rebuilt")
+        return
+    name = object_name(*key, segment)
     found = there.get(name + LOG)
     if found is None:
         yield finding_in(Trouble.MISSING, name + LOG, key, *offsets, "its records cannot be read")
@@ -116,7 +117,7 @@ def _holes(partition: BackedPartition, backup: Backup) -> Iterable[TierFinding]:
     for each in partition.segments:
         base = each.segment.base_offset
         if due is not None and base > due and each is not partition.segments[0]:
-            name = object_name(*partition.key, each.segment) + LOG
+            name = objects_of(partition.key, each.segment)[0]
             yield finding_in(Trouble.HOLE, name, partition.key, due, base, "no segment has the offsets before it")
         due = max(each.end_offset, -1 if due is None else due)
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
@@ -24,18 +24,18 @@ from sprawl.objects.streaming import list_all
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import NoBackup
+from sprawl.tiers.backup_pages import Progress, list_backed
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.former_objects import FormerObjects, former_backup, release
 from sprawl.tiers.later_segments import find_later_segments
+from sprawl.tiers.pages import PageReader, holding
 from sprawl.tiers.restorable import read_restorable
-from sprawl.tiers.segments import LOG, ROOT
+from sprawl.tiers.segments import LOG, ROOT, SegmentName, page_name
 from sprawl.tiers.trash import trashed_names
 from sprawl.tiers.verify import check_age, check_list, finding_in, named, read_through, still_spoken_of
 
 log = logging.getLogger(__name__)
 
-Progress = Callable[[int, int], None]
-"""Called with the number of bytes read, and the total."""
 _AT_ONCE: Final = 4
 _NEW_CLUSTER_SECONDS: Final = 30.0
 _LOOK_SECONDS: Final = 2.0
@@ -89,28 +89,31 @@ async def verify(
             read += size
             progress(read, total)
 
-        findings += await _deep(store, runtime, backup, came)
+        findings += await _deep(store, runtime, backup, there, came)
     if findings:
-        newer, now_there = await _look(store, await read_backup(store))
+        suspects = list(filter(None, (SegmentName.parse(finding.object) for finding in findings)))
+        newer, now_there = await _look(store, await read_backup(store), suspects)
         again = set(check_list(newer, now_there, orphans_before_ms=before).findings)
         findings = [
             finding
             for finding in still_spoken_of(findings, newer)
             if finding in again or finding.kind is Trouble.CHECKSUM
         ]
-        orphans = (there[finding.object] for finding in findings if finding.kind is Trouble.ORPHANED)
-        kept = {listed.key for listed in await (await _former_objects(store, backup)).kept_of(orphans)}
+        orphans = (finding.object for finding in findings if finding.kind is Trouble.ORPHANED)
+        kept = await (await _former_objects(store, backup)).kept_of(orphans)
         kept |= {name + LOG for name in await trashed_names(store)}
         findings = [finding for finding in findings if finding.object not in kept]
     known = {finding.subjects for finding in findings}
     journals = await _verify_journals(store, backup, there, deep=deep)
     findings += [finding for finding in journals.findings if finding.subjects not in known]
     findings += check_age(complete, now_ms)
-    count = sum(len(partition.segments) for partition in backup.tier.values())
+    count = sum(backed.segment.count for partition in backup.tier.values() for backed in partition.segments)
+    sound = (page for key, part in backup.tier.items() for page in part.pages if page_name(*key, page) in there)
+    objects = len(there) + sum(2 * page.paged - 1 for page in sound)
     findings.sort(key=lambda finding: (finding.kind, finding.object, finding.first_offset or 0))
     names = {str(topic.id): topic.name for topic in backup.cluster.topics}
     findings = [named(finding, names) for finding in findings]
-    return BucketReport(backup, count, len(there), total, read, verdict.unsettled, tuple(findings), journals, age)
+    return BucketReport(backup, count, objects, total, read, verdict.unsettled, tuple(findings), journals, age)
 
 
 async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[KeptObjects]:
@@ -118,10 +121,16 @@ async def release_former_objects(store: ObjectStore, *, execute: bool) -> list[K
     backup = await read_backup(store)
     former = await _former_objects(store, backup)
     used = {backed.segment.id for partition in backup.tier.values() for backed in partition.segments}
+    pages, reader = {key: partition.pages for key, partition in backup.tier.items()}, PageReader(store)
+
+    async def is_used(name: SegmentName) -> bool:
+        page = holding(pages.get(name.key, ()), name.base_offset)
+        return name.id in used or await reader.has(page, name, if_lost=True)
+
     topics = list(backup.cluster.topics)
     with suppress(NoBackup):  # a restore loses no topic, and keeps no such backup
         topics += (await read_backup(store, former_backup(former.recovery_id()))).cluster.topics
-    kept = await former.summary({topic.id: topic.name for topic in topics}, lambda _, __, id_: id_ in used)
+    kept = await former.summary({topic.id: topic.name for topic in topics}, is_used, whole=True)
     if execute and former.recovery_id():
         await release(store, former.recovery_id())
     return kept
@@ -131,9 +140,11 @@ async def _former_objects(store: ObjectStore, backup: Backup) -> FormerObjects:
     return FormerObjects.of_owner(store, await read_marker(store) or Marker(backup.cluster_id, 0))
 
 
-async def _look(store: ObjectStore, backup: Backup) -> tuple[Backup, dict[str, ListedObject]]:
+async def _look(
+    store: ObjectStore, backup: Backup, suspects: Collection[SegmentName] = ()
+) -> tuple[Backup, dict[str, ListedObject]]:
     """Returns the backup with later segments, and the objects. `_verify_journals` reports damaged manifests."""
-    there = await list_segments(store)
+    backup, there = await list_backed(store, backup, named=suspects)
     return (await find_later_segments(store, backup, there)).backup, there
 
 
@@ -148,7 +159,7 @@ async def _verify_journals(
     missing = bool(before) and not first.has_journals
     if missing or not (before or first.unreadable):
         return JournalsVerdict((), records, missing)
-    second = await read_restorable(store, await read_backup(store), await list_segments(store), deep=deep)
+    second = await read_restorable(store, *await list_backed(store, await read_backup(store)), deep=deep)
     findings = [
         finding_in(Trouble.HOLE, gap.name, gap.key, gap.loss.start, gap.loss.end, gap.loss.why)
         for gap in second.gaps
@@ -166,20 +177,17 @@ async def _first_backup(store: ObjectStore, runtime: Runtime, orphans_before_ms:
         try:
             return await read_backup(store)
         except NoBackup:
-            old = [listed for listed in (await list_segments(store)).values() if listed.modified_ms < orphans_before_ms]
-            if old or runtime.clock.monotonic() >= deadline:
+            async for listed in list_all(store, ROOT):
+                if listed.modified_ms < orphans_before_ms:
+                    raise
+            if runtime.clock.monotonic() >= deadline:
                 raise
         log.warning("%s has no backup yet; waiting for the first one of a new cluster", store.url)
         await sleep(_LOOK_SECONDS)
 
 
-async def list_segments(store: ObjectStore) -> dict[str, ListedObject]:
-    """Returns all objects of segments, by their keys. Raises `StoreError`."""
-    return {listed.key: listed async for listed in list_all(store, ROOT)}
-
-
 async def _deep(
-    store: ObjectStore, runtime: Runtime, backup: Backup, came: Callable[[int], Awaitable[None]]
+    store: ObjectStore, runtime: Runtime, backup: Backup, there: Collection[str], came: Callable[[int], Awaitable[None]]
 ) -> list[TierFinding]:
     """Reads a few segments at a time, to limit memory."""
     left = iter(
@@ -188,11 +196,13 @@ async def _deep(
     findings: list[TierFinding] = []
 
     async def work() -> None:
-        for key, segment in left:
-            of_segment = await read_through(store, runtime, key, segment, came)
-            findings.extend(
-                finding for finding in of_segment if finding.kind is Trouble.CHECKSUM
-            )  # the list has shown all others
+        pages = PageReader(store)
+        for key, listed in left:
+            is_lost = listed.paged and page_name(*key, listed) not in there
+            for segment in () if is_lost else await pages.segments(key, listed):
+                of_segment = await read_through(store, runtime, key, segment, came)
+                # The list has shown all other kinds.
+                findings.extend(finding for finding in of_segment if finding.kind is Trouble.CHECKSUM)
 
     workers = [asyncio.create_task(work()) for _ in range(_AT_ONCE)]
     try:

@@ -37,6 +37,7 @@ from sprawl.tiers.backup import (
     section_key,
 )
 from sprawl.tiers.backup_history import HISTORY, SectionHistory, values_in
+from sprawl.tiers.backup_pages import list_backed
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.segments import LOG, MANIFEST
 from sprawl.tiers.trash import SegmentTrash
@@ -106,9 +107,10 @@ def test_tier_verify_judges_segments_that_are_newer_than_the_backup(place: Place
 def test_a_segment_that_is_uploaded_during_the_list_is_not_missing(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    whole = place.do(verify_bucket.list_segments)
+    backup = place.do(read_backup)
+    _, whole = place.do(lambda store: list_backed(store, backup))
     early = {key: each for key, each in whole.items() if key != place.name(1, LOG)}
-    monkeypatch.setattr(verify_bucket, "list_segments", AsyncMock(side_effect=[early, whole]))
+    monkeypatch.setattr(verify_bucket, "list_backed", AsyncMock(side_effect=[(backup, early), (backup, whole)]))
     assert verify(place)[1]["findings"] == []
 
 

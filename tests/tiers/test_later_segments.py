@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from sprawl.objects.store import ObjectStore
 from sprawl.tiers.backup import LogExtent
+from sprawl.tiers.backup_pages import list_backed
 from sprawl.tiers.later_segments import find_later_segments
 from sprawl.tiers.manifest import Manifest, Origin
 from sprawl.tiers.segments import MANIFEST, TierSegment, object_name
-from sprawl.tiers.verify_bucket import list_segments
 from tests.tiers.test_catalog import segment
 from tests.tiers.test_restore import KEY, backup
 from tools.simulate.objects import Bucket, InMemory
@@ -23,7 +23,7 @@ def ends(chain: list[TierSegment], *uploaded: tuple[TierSegment, int, str], log_
             packed = Manifest(origin, each, 0, 1000, (), None).pack()
             await store.put(object_name(*KEY, each) + MANIFEST, packed)
         known = backup(chain, LogExtent(KEY, 4, log_start, 20))
-        later = await find_later_segments(store, known, await list_segments(store))
+        later = await find_later_segments(store, *await list_backed(store, known))
         assert later.damages == {}
         return [] if KEY not in later.backup.tier else [each.segment.id for each in later.backup.tier[KEY].segments]
 
@@ -59,7 +59,7 @@ def test_a_damaged_manifest_is_told() -> None:
     async def story(store: ObjectStore) -> None:
         key = object_name(*KEY, segment(0, 10)) + MANIFEST
         await store.put(key, b"{")
-        later = await find_later_segments(store, backup([], None), await list_segments(store))
+        later = await find_later_segments(store, *await list_backed(store, backup([], None)))
         assert not later.backup.tier
         assert list(later.damages) == [key]
 

@@ -57,8 +57,8 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
 
 def test_repair_of_damaged_tier_segment_backs_off() -> None:
     damages, key = DamagedSegments(), (TOPIC, 0)
-    assert damages.found(key, "one", "missing")
-    assert not damages.found(key, "one", "missing")
+    assert damages.found(key, "one", 0, "missing")
+    assert not damages.found(key, "one", 0, "missing")
     now, tried = 0.0, []
     while len(tried) < 12:
         for each in damages.due(key, now):

@@ -19,6 +19,7 @@ SETTINGS: Final = {
     "sprawl.tier.backup.age.ms": "3000",
     "sprawl.tier.delete.grace.ms": "3000",
     "sprawl.tier.orphan.grace.ms": "10000",
+    "sprawl.tier.page.segments": "2",
     "sprawl.tier.upload.timeout.ms": "30000",
     "remote.log.manager.task.interval.ms": "200",
     "diskless.storage.system.enable": "true",

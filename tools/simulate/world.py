@@ -19,6 +19,7 @@ _START_SETTINGS: Final = {
     "replica.fetch.max.bytes": (2_000, 1_048_576),
     "sprawl.memory.bytes": (1 << 20, 64 << 20),
     "sprawl.tier.cache.bytes": (10_000, 64 << 20),
+    "sprawl.tier.page.segments": (2, 3, 4, 480),
 }
 """Settings in which the nodes of a cluster may differ without harm to any promise."""
 _NODES_DIFFER: Final = 0.7

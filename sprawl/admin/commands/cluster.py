@@ -11,7 +11,18 @@ import typer
 from msgspec import UNSET
 
 from sprawl.admin.errors import fail
-from sprawl.admin.options import NodeTarget, Output, OutputOption, Yes, chosen, described, numbers_in, show, show_rows
+from sprawl.admin.options import (
+    NodeTarget,
+    Output,
+    OutputOption,
+    Yes,
+    byte_progress,
+    chosen,
+    described,
+    numbers_in,
+    show,
+    show_rows,
+)
 from sprawl.admin.output import Cells, all_cells, flat_rows, visible
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
@@ -174,7 +185,12 @@ def cluster_restore(
         yes,
         newest_offsets,
     )
-    report = in_store(from_, lambda store, runtime: restore(store, runtime, request))
+    with byte_progress("finding segments") as update:
+
+        def progress(done: int, total: int) -> None:
+            update(completed=done, total=total)
+
+        report = in_store(from_, lambda store, runtime: restore(store, runtime, request, progress))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
     said = (
         f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={from_}"

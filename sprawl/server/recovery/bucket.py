@@ -23,6 +23,7 @@ from sprawl.objects.probe import Marker, read_marker, refuse_other_cluster
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime import Runtime
 from sprawl.tiers.backup import CLUSTER, NODE, TIER, BackedPartition, BackedSegment, ClusterBody, TierBody, section_key
+from sprawl.tiers.backup_pages import compare_page, list_backed
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.backups import cluster_body
 from sprawl.tiers.catalog import Catalog, SegmentState
@@ -31,8 +32,7 @@ from sprawl.tiers.former_objects import former_backup
 from sprawl.tiers.records import TierRecord
 from sprawl.tiers.restorable import Restorable, read_restorable
 from sprawl.tiers.restore_adoption import inherit, uncover_journals
-from sprawl.tiers.segments import LOG, MANIFEST, object_name
-from sprawl.tiers.verify_bucket import list_segments
+from sprawl.tiers.segments import LOG, MANIFEST, TierSegment, object_name, page_name
 
 _NOT_IN_BUCKET: Final = {name for name, item in STATE_TOPICS.items() if item.after_restore is not AfterRestore.RESTORED}
 
@@ -42,17 +42,16 @@ class SurvivingBucket:
     store: ObjectStore
     marker: Marker
     contents: Restorable
-    keys: frozenset[str]
-    """The listed objects of segments."""
+    keys: set[str]
+    """The listed objects of segments, and sound pages."""
 
     @classmethod
     async def read(cls, store: ObjectStore, cluster_id: str) -> SurvivingBucket:
         """Raises `StoreError`, `BadBackup`."""
         await refuse_other_cluster(store, cluster_id)
-        backup = await read_backup(store, cluster_id)
-        listed = await list_segments(store)
+        backup, listed = await list_backed(store, await read_backup(store, cluster_id))
         marker = await read_marker(store) or Marker(cluster_id, 0)
-        return cls(store, marker, await read_restorable(store, backup, listed, deep=False), frozenset(listed))
+        return cls(store, marker, await read_restorable(store, backup, listed, deep=False), set(listed))
 
     @property
     def backup(self) -> Backup:
@@ -113,7 +112,7 @@ class SurvivingBucket:
             backed = backup.tier.get(key) or BackedPartition(key, -1, ())
             epoch = max(catalog.leader_epoch, backed.leader_epoch, 0)
             record = partial(TierRecord.now, runtime, node_id, key=key, leader_epoch=epoch)
-            own = chain_of(catalog)
+            own = await self._compared(key, chain_of(catalog))
             existing = {segment for segment in (*own, *backed.segments) if await self._has(key, segment)}
             chain = better_chain(own, backed.segments, existing.__contains__)
             records += _applied(catalog, list(chain_records(catalog, chain, record)))
@@ -127,8 +126,22 @@ class SurvivingBucket:
         extent = self.backup.extents.get(key)
         return 0 if extent is None else extent.start
 
+    async def _compared(self, key: TopicIdPartition, chain: list[BackedSegment]) -> list[BackedSegment]:
+        """Opens the survivor's pages that lack a segment by now."""
+        compared: list[BackedSegment] = []
+        for backed in chain:
+            if backed.segment.paged and page_name(*key, backed.segment) not in self.keys:
+                segments, listed = await compare_page(self.store, key, backed.segment, must_open=False)
+                self.keys.update(listed)
+                compared += [BackedSegment(segment, segment.end_offset) for segment in segments]
+            else:
+                compared.append(backed)
+        return compared
+
     async def _has(self, key: TopicIdPartition, backed: BackedSegment) -> bool:
         """Looks up what the list lacks, because a list may be outdated."""
+        if backed.segment.paged:
+            return page_name(*key, backed.segment) in self.keys
         name = object_name(*key, backed.segment)
         try:
             for unlisted in sorted({name + LOG, name + MANIFEST} - self.keys):
@@ -141,14 +154,15 @@ class SurvivingBucket:
         self, recovery_id: str, image: MetadataImage, catalogs: Mapping[TopicIdPartition, Catalog]
     ) -> None:
         """Prepares the bucket, which the first node claims at its start. Raises `StoreError`."""
-        used, deleted, ends, tails = set[str](), set[str](), dict[TopicIdPartition, int](), []
+        used: dict[TopicIdPartition, list[TierSegment]] = {}
+        deleted, ends, tails = set[str](), dict[TopicIdPartition, int](), []
         changed = self._changed_topics(image)
         for key, catalog in catalogs.items():
             if _knows(image, key):
                 named = [left for left in self.contents.left.get(key, ()) if left.section == catalog.tail.section]
                 tails += named if catalog.tail.until >= 0 else []
                 if key[0] not in changed:
-                    used |= {entry.segment.id for entry in catalog.chain}
+                    used[key] = [entry.segment for entry in catalog.chain]
                     deleted |= {entry.segment.id for entry in catalog.in_state(SegmentState.DELETE_STARTED)}
                     ends[key] = max([catalog.tail.log_end, *(left.end_offset for left in named)])
         await inherit(self.store, recovery_id, self.contents, used, ends, deleted)
