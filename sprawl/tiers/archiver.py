@@ -144,7 +144,7 @@ class Archiver:
             self._write,
             dependencies.uploads.new_id,
             dependencies.page_segments,
-            partial(dependencies.repair.damages.offsets, self._key),
+            lambda: dependencies.repair.damages.offsets(self._key),
         )
         self._claimed = -1
         self._failures = 0

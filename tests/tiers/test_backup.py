@@ -62,6 +62,6 @@ def test_truncated_backup_is_refused_with_next_step(kept: int) -> None:
 
 def test_a_future_format_is_told_apart_from_damage() -> None:
     first, rest = packed().split(b"\n", 1)
-    heading = {**json.loads(first), "format": 2}
-    with pytest.raises(FutureBackup, match="of format 2.*Restore with a newer version"):
+    heading = {**json.loads(first), "format": 3}
+    with pytest.raises(FutureBackup, match="of format 3.*Restore with a newer version"):
         Section.parse(json.dumps(heading).encode() + b"\n" + rest, "there")

@@ -13,6 +13,7 @@ from sprawl.objects.errors import StoreUnavailable
 from sprawl.runtime import Runtime
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.counters import TierCounters
+from sprawl.tiers.former_objects import FormerObjects
 from sprawl.tiers.scrubber import TierScrubber, is_due
 from sprawl.tiers.segment_repair import DamagedSegments
 from sprawl.tiers.verify import TierFinding
@@ -42,7 +43,7 @@ def test_a_segment_is_looked_at_again_if_the_store_did_not_answer(monkeypatch: p
 
     async def story(runtime: Runtime) -> None:
         bucket = unguarded.tier_bucket(
-            "cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, None
+            "cluster", 1, None, None, {(TOPIC, 0): catalog}, runtime, TierCounters(), 0, FormerObjects(None, None, str)
         )
         scrubber = TierScrubber(600_000, 1e6, bucket, lambda: [(TOPIC, 0)], lambda *_: None)
         with suppress(TimeoutError):

@@ -8,12 +8,12 @@ import pytest
 
 from sprawl.objects.probe import MARKER, Marker
 from sprawl.objects.store import ObjectStore
+from sprawl.objects.streaming import list_all
 from sprawl.tiers.backup_reading import read_backup
 from sprawl.tiers.mirror import Behind
 from sprawl.tiers.restore import RestoredPartition, plan_restore
 from sprawl.tiers.second_region import SecondRegion
 from sprawl.tiers.segments import ROOT
-from tests.tiers.test_backups_simulated import all_objects
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import SECOND, TieredWorld, tell
 from tools.simulate.clients import TOPIC
@@ -40,7 +40,7 @@ async def restored(world: TieredWorld) -> RestoredPartition | None:
     if not any(name.endswith("/cluster.json") for name in world.second_bucket.names()):
         return None
     store = ObjectStore(InMemory(world.second_bucket, runtime), runtime)
-    plan = plan_restore(await read_backup(store), {each.key: each.size for each in await all_objects(store)})
+    plan = plan_restore(await read_backup(store), {each.key: each.size async for each in list_all(store, "")})
     assert plan.damages == []
     found = [topic.partitions[0] for topic in plan.topics if topic.topic.name == TOPIC]
     if not found:
