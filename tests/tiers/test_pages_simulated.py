@@ -26,6 +26,7 @@ from tests.tiers.test_second_region_simulated import restored, until_equal
 from tests.tiers.world import SECOND, TieredWorld, tell
 
 SETTINGS = {"sprawl.tier.page.segments": "4", "sprawl.tier.backup.interval.ms": "2000"}
+SMALL_SEGMENTS = {"internal.segment.bytes": "400", "local.retention.bytes": "400"}
 SWEEP_SECONDS = 45
 
 
@@ -39,7 +40,7 @@ def play(story: Callable[[TieredWorld], Awaitable[None]], settings: dict[str, st
 
 
 async def fill(world: TieredWorld, replicas: int = 1, topic: dict[str, str] | None = None) -> None:
-    await world.start(replicas, {"internal.segment.bytes": "400", "local.retention.bytes": "400"} | (topic or {}))
+    await world.start(replicas, SMALL_SEGMENTS | (topic or {}))
     world.produce(keys=3)
     await world.acknowledged(100)
     await world.stop_producing()
@@ -190,8 +191,9 @@ def test_pages_begin_after_the_last_upgrade_and_an_older_version_is_then_refused
 
     async def story(world: TieredWorld) -> None:
         with older():
-            await fill(world, 3)
-        world.produce(pause=0.5)
+            await world.start(3, SMALL_SEGMENTS)
+            world.produce(pause=0.2)
+            await world.until(lambda: world.catalog().length > 8)
         for member in world.cluster.members.values():
             assert not objects(world, PAGES)
             await member.stop()

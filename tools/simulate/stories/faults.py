@@ -16,6 +16,7 @@ from typing import Final
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.tasks import cancel_all
+from sprawl.tiers.segments import PAGES
 from tools.simulate.clients import (
     CLIENT_TIMEOUT,
 )
@@ -298,6 +299,8 @@ class FaultsStory(Story):
 
     async def finish(self) -> None:
         await cancel_all(self._watching)
+        if self._cluster.tier is not None:
+            self.done["page"] += sum(name.startswith(PAGES) for name in self._cluster.tier.bucket.objects)
         self.done["compared batch"] += await self._invariants.compare(self._nemesis.damaged)
 
     async def _disturb(self) -> None:

@@ -1,0 +1,37 @@
+"""Bugs in the pages of the tier's catalog."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.planting import Mutant
+
+_PAGED: Final = {
+    **SMALL,
+    "workloads": ("records",),
+    "pause": 0.2,
+    "pace": "calm",
+    "seconds": 45,
+    "tiered": True,
+    "diskless": False,
+    "nodes_differ": False,
+}
+
+
+def _bug(name: str, where: str, old: str, new: str) -> Mutant:
+    """A restore leaves the bucket as the only copy."""
+    return Mutant(name, f"sprawl.tiers.{where}", old, new, kinds=(FaultKind.RESET,), world=_PAGED, story="restore")
+
+
+MUTANTS: Final = (
+    _bug("sweep-ignores-pages", "pages:PageReader.has", "if page is None:", "if True:"),
+    _bug("page-lacks-a-segment", "pages:page_of", "pack_page(segments)", "pack_page(segments[-1:])"),
+    _bug(
+        "backup-lacks-pages",
+        "backups:Catalogued.in_bucket",
+        "self._catalogs[key].chain",
+        "[entry for entry in self._catalogs[key].chain if not entry.segment.paged]",
+    ),
+)
