@@ -38,7 +38,7 @@ from sprawl.handlers.forwarder import NOBODY
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
-from sprawl.operations.backup import NO_BACKUP, backup_row, trash_bytes
+from sprawl.operations.backup import NO_BACKUP, backup_row, bytes_by_topic
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.loads import load_row
 from sprawl.operations.offsets import Partition, known_offsets
@@ -323,8 +323,12 @@ class CallerQueries:
             elif any(partition.leader < 0 for partition in topic.partitions):
                 leaderless.append(f"a partition of {name if name in visible else 'another topic'}")
         names = {topic.id: name for name, topic in image.topics.items() if name in visible}
-        trash = None if leaderless else trash_bytes(map(answers.by_node.get, nodes), names)
-        return with_fields(backup_row(answers.by_node, nodes, leaderless, left_out), trash_bytes=trash)
+        parts = list(map(answers.by_node.get, nodes))
+        trash = None if leaderless else bytes_by_topic((part.trash_bytes if part else None for part in parts), names)
+        cache = bytes_by_topic((part.cache_bytes if part else None for part in parts), names)
+        return with_fields(
+            backup_row(answers.by_node, nodes, leaderless, left_out), trash_bytes=trash, cache_bytes=cache
+        )
 
     async def secret_rotation(self) -> SecretRotation:
         return await self._cluster.services.secret.rotation(self._caller)

@@ -121,6 +121,7 @@ class NodeBackup:
     problems: tuple[str, ...] = ()
     trash_bytes: Mapping[UUID, int] | None = None
     """By topic; None if unknown."""
+    cache_bytes: Mapping[UUID, int] | None = None
 
     @property
     def is_overdue(self) -> bool:
@@ -142,6 +143,7 @@ class ClusterBackup(Struct):
     trash_bytes: Annotated[Mapping[str, int] | None, "Deleted segments that still stay, by topic; null: unknown."] = (
         None
     )
+    cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
 
 
 AT_RISK_STEP: Final = "remove lifecycle rules that expire present objects, and check the bucket"

@@ -125,6 +125,8 @@ class TopicTiers(Struct):
     disk_bytes: int | None
     bucket_bytes: int | None
     trash_bytes: int | None = None
+    cache_bytes: int | None = None
+    """Bytes that reads have brought back from the bucket to the disks of all nodes."""
 
 
 class NewTopic(Struct):

@@ -43,11 +43,11 @@ def backup_row(
     )
 
 
-def trash_bytes(answers: Iterable[NodeBackup | None], names: Mapping[UUID, str]) -> dict[str, int] | None:
+def bytes_by_topic(parts: Iterable[Mapping[UUID, int] | None], names: Mapping[UUID, str]) -> dict[str, int] | None:
     """Returns the sums for the topics in `names`; None if a node does not tell its part."""
     sizes = Counter[UUID]()
-    for answer in answers:
-        if answer is None or answer.trash_bytes is None:
+    for part in parts:
+        if part is None:
             return None
-        sizes.update(answer.trash_bytes)
+        sizes.update(part)
     return {names[topic_id]: size for topic_id, size in sizes.items() if topic_id in names}

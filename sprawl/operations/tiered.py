@@ -6,7 +6,7 @@ Offsets need only Kafka's protocol (KIP-405, KIP-1005). Bytes need Sprawl's HTTP
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from sprawl.contract.loads import ClusterBackup
@@ -55,7 +55,8 @@ async def list_tiered(cluster: ClusterQueries, placed: Sequence[Placed] | None =
 async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
     """Lists the bytes of all topics but internal ones, by tier. Raises `ClusterRefusedError`."""
     rows: list[TopicTiers] = []
-    trash = await _trash_bytes(cluster)
+    backup = await _backup(cluster)
+    trash, cache = (backup.trash_bytes, backup.cache_bytes) if backup.enabled else ({}, {})
     while True:
         path = f"/v1/topic-activity?only=own&first={len(rows)}&limit={_PAGE}"
         page = await cluster.http("GET", path, answer=list[ActiveTopic])
@@ -66,6 +67,7 @@ async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
                 topic.bytes,
                 topic.bucket_bytes,
                 None if trash is None else trash.get(topic.name, 0),
+                None if cache is None else cache.get(topic.name, 0),
             )
             for topic in page
         ]
@@ -73,10 +75,9 @@ async def topic_tiers(cluster: HttpQueries) -> list[TopicTiers]:
             return rows
 
 
-async def _trash_bytes(cluster: HttpQueries) -> Mapping[str, int] | None:
-    """Returns None also for a user who may not describe the cluster, and for an old node."""
+async def _backup(cluster: HttpQueries) -> ClusterBackup:
+    """Returns one without figures for a user who may not describe the cluster, and for an old node."""
     try:
-        backup = await cluster.http("GET", "/v1/backup", answer=ClusterBackup)
+        return await cluster.http("GET", "/v1/backup", answer=ClusterBackup)
     except ClusterRefusedError:
-        return None
-    return backup.trash_bytes if backup.enabled else {}
+        return ClusterBackup(enabled=True)

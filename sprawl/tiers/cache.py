@@ -11,12 +11,14 @@ import asyncio
 import contextlib
 import logging
 from asyncio.tasks import sleep
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Sequence
 from typing import Final
+from uuid import UUID
 
 from sprawl.objects.contract import Content
 from sprawl.runtime import Buffer, FilePart, Runtime
+from sprawl_protocol.primitives import NO_ID
 
 log = logging.getLogger(__name__)
 
@@ -41,6 +43,8 @@ class ChunkCache:
         self._pinned: set[str] = set()
         self._unread: set[Name] = set()
         self.disk_bytes = 0
+        self.bytes_by_topic = Counter[UUID]()
+        self._topics: dict[Name, UUID] = {}
         self._asides = 0
         self._writing = asyncio.Lock()
         """Allows one change of the directory at a time, so that a file is written before it is removed."""
@@ -108,11 +112,13 @@ class ChunkCache:
         except OSError:
             return None
 
-    async def put(self, name: Name, data: Content) -> None:
+    async def put(self, name: Name, data: Content, topic_id: UUID = NO_ID) -> None:
         self._remember(name, data)
         if name in self._disk or len(data) > self._budget:
             return
         self._disk[name] = len(data)
+        self._topics[name] = topic_id
+        self.bytes_by_topic[topic_id] += len(data)
         self.disk_bytes += len(data)
         gone = []
         while self.disk_bytes > self._budget:
@@ -168,7 +174,11 @@ class ChunkCache:
                 self._memory_bytes -= len(self._memory.popitem(last=False)[1])
 
     def _forget(self, name: Name) -> None:
-        self.disk_bytes -= self._disk.pop(name, 0)
+        size, topic_id = self._disk.pop(name, 0), self._topics.pop(name, NO_ID)
+        self.disk_bytes -= size
+        self.bytes_by_topic[topic_id] -= size
+        if not self.bytes_by_topic[topic_id]:
+            del self.bytes_by_topic[topic_id]
 
     def _remove(self, names: list[Name]) -> None:
         for name in names:

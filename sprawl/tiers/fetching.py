@@ -214,7 +214,7 @@ class TierFetching:
                 if not future.done():
                     future.set_result(piece)
             for name, piece in zip(names, pieces, strict=True):
-                await self._cache.put(name, piece)
+                await self._cache.put(name, piece, key[0])
         except Exception as problem:  # noqa: BLE001 - waiting readers must get every error
             self._counters.fetch_errors += 1
             if isinstance(problem, _DAMAGE):

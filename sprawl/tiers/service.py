@@ -268,6 +268,7 @@ class TierService:
             rehearsed_seconds=None if worked_at is None or self._refusal else now - worked_at,
             problems=problems,
             trash_bytes=None if self._trash_keeper is None else self._trash_keeper.bytes_by_topic,
+            cache_bytes=None if self._cache is None else dict(self._cache.bytes_by_topic),
         )
 
     @property

@@ -73,3 +73,4 @@ def test_tiered_topic_shows_its_bytes_in_the_bucket() -> None:
             assert time.monotonic() < deadline, "no segment has reached the bucket"
             admin("topic", "produce", "orders", "--value", "x" * 1000, *where)
         assert 1000 < row["bucket_bytes"] <= row["disk_bytes"]
+        assert row["cache_bytes"] == 0

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from uuid import UUID
 
 import pytest
 
@@ -93,3 +94,10 @@ async def test_records_for_a_slow_client_lie_in_a_file_that_goes_with_them(tmp_p
     assert not list((tmp_path / "cache").iterdir())
     full = ChunkCache(RealRuntime(), str(tmp_path / "cache"), 1 << 62)
     assert await full.put_aside([b"records"]) is None, "the disk has no room beside the cache"
+
+
+async def test_the_bytes_on_the_disk_are_known_by_topic(tmp_path: Path) -> None:
+    held = await cache(tmp_path / "cache")
+    for number, topic in enumerate((1, 2, 2, 3)):
+        await held.put(("id", number), bytes(1500), UUID(int=topic))
+    assert dict(held.bytes_by_topic) == {UUID(int=2): 3000, UUID(int=3): 1500}

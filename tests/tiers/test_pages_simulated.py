@@ -92,6 +92,7 @@ def test_sweeps_leave_exactly_the_needed_objects_and_lost_pages_return() -> None
         await world.put(f"{member}0{LOG}")
         del world.bucket.objects[page]
         await world.read_back()
+        assert world.tiering(1).report.cache_bytes == {world.leader.topic_id: world.tiering(1).cached_bytes}
         await asyncio.sleep(SWEEP_SECONDS)
         assert objects(world, ROOT, PAGES) == before
 

@@ -603,6 +603,7 @@ BACKUP: Final = {
     "rehearsed_seconds": 1260.0,
     "problems": [],
     "trash_bytes": {"orders.placed": 48_000_000},
+    "cache_bytes": {"orders.placed": 12_000_000},
 }
 CONFIGS: Final = [
     _config("cleanup.policy", "delete"),

@@ -60,6 +60,8 @@ def tier_list(where: Target, output: OutputOption = None, watch: Watch = None) -
 def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = None) -> None:
     """List each topic's bytes in memory, on disk, in the bucket and in its trash, without the copies of followers.
 
+    The cache has what reads have brought back from the bucket to the disks.
+
     Example: `sprawl-admin tier usage`
     """
 
