@@ -97,6 +97,7 @@ class OrphanedObjects:
 
     async def _sweep_pages(self, limit_ms: int) -> None:
         bucket = self._bucket
+        recorded = self._clock.monotonic() - self._grace_ms / 2000  # all older pages had their records by then
         owned = [key for key in bucket.catalogs.keys() if bucket.catalogs[key].pages and bucket.topic.led_here(*key)]  # noqa: SIM118
         unlisted = {page.id: (key, page) for key in owned for page in bucket.catalogs[key].pages}
         unknown: dict[str, SegmentName] = {}
@@ -109,15 +110,14 @@ class OrphanedObjects:
                 and bucket.topic.led_here(*name.key)
             ):
                 unknown[stored.key] = name
-        listed = self._clock.monotonic()
         if self._store is bucket.former.first:  # `mirroring.py` copies them to a second region
             for key, page in unlisted.values():
                 await self._put_again(key, page)
         kept = await bucket.former.kept([name.id for name in unknown.values()])
-        if unknown := {key: name for key, name in unknown.items() if name.id not in kept}:
-            await sleep(bucket.topic.longest_wait)
-            orphans = [key for key, name in unknown.items() if await self._is_orphan(name, listed)]
-            await delete_objects(self._store, orphans, bucket.confirm)
+        orphans = [
+            key for key, name in unknown.items() if name.id not in kept and await self._is_orphan(name, recorded)
+        ]
+        await delete_objects(self._store, orphans, bucket.confirm)
 
     async def _put_again(self, key: TopicIdPartition, page: TierSegment) -> None:
         try:
