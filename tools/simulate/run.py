@@ -22,6 +22,7 @@ from tools.simulate.stories.links import LinkStory, MoveStory
 from tools.simulate.stories.restore import RestoreStory
 from tools.simulate.stories.rotations import AddressesStory, SecretStory
 from tools.simulate.stories.routing import RoutingStory
+from tools.simulate.stories.scaling import ScalingStory
 from tools.simulate.stories.year import YearStory
 from tools.simulate.story import Story
 from tools.simulate.workload import SETTLING, RunningWorkloads, Workload, run_all
@@ -63,6 +64,7 @@ STORIES: Final[dict[str, type[Story]]] = {
         YearStory,
         SecretStory,
         AddressesStory,
+        ScalingStory,
     )
 }
 WORKLOADS: Final[dict[str, type[Workload]]] = {

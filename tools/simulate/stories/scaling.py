@@ -1,0 +1,141 @@
+"""The autoscaler grows and shrinks a stateful set, while nodes and controllers crash."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Collection, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import partial
+from typing import Final
+from unittest.mock import patch
+
+from sprawl.controller.brokers import weight_of
+from sprawl.metadata.image import ConfigKind, MetadataImage
+from sprawl.reporting.fullness import UsedCapacity
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError
+from tools.simulate.cluster import SimulatedCluster, SimulatedMember
+from tools.simulate.links import names_of
+from tools.simulate.paces import ClientPace
+from tools.simulate.pairs.stage import services_of
+from tools.simulate.stories.rotations import RotationStory
+from tools.simulate.workload import ClientStage, RunningWorkloads
+from tools.simulate.workloads.streams_group import streams_settings
+
+_LEAST: Final = "sprawl.autoscale.nodes.min"
+_MOST: Final = 5
+"""With one node down, more are left than the three that are wanted."""
+_SETTINGS: Final = {
+    _LEAST: "3",
+    "sprawl.autoscale.nodes.max": str(_MOST),
+    "sprawl.autoscale.command": "scale {nodes}",
+    "sprawl.autoscale.calm.ms": "3000",
+    "sprawl.balancer.interval.ms": "2000",
+    "sprawl.weight.ramp.step.ms": "500",
+    "sprawl.rebuild.partitions.max": "1",
+}
+_OUTAGE_SECONDS: Final = 25.0
+_STEP_SECONDS: Final = 240.0
+
+
+class ScalingStory(RotationStory):
+    """The set removes its last pod for a lower number, whatever that pod holds. So the story judges each call."""
+
+    name = "scaling"
+
+    def build(self) -> ClientStage:
+        choices = self.choices
+        self._rng = choices.rng("steps")
+        self._crash_share = choices.option("crashes", self._rng.choice([0.0, 0.3]))
+        self._outage = choices.option("outage", self._rng.choice(["never", "before", "draining", "drained"]))
+        self._calls: asyncio.Queue[tuple[int, MetadataImage]] = asyncio.Queue()
+        pace = ClientPace.drawn(choices.rng("pace"))
+        settings = streams_settings(pace) | _SETTINGS
+        cluster = SimulatedCluster(self.simulation, 3, settings, settings_of=choices.start_settings)
+        self._members = []
+        self._removed: dict[int, SimulatedMember] = {}
+        for member in cluster.members.values():
+            self._add_pod(member)
+        return ClientStage(cluster, names_of(cluster), pace, choices, partitions=4)
+
+    def workloads(self, drawn: Collection[str]) -> Collection[str]:
+        """Only a cluster with traffic knows its load, and shrinks."""
+        return {*drawn, "records"}
+
+    def patched(self) -> AbstractContextManager[object]:
+        """Simulated nodes take no CPU time, so they report a load of 10%."""
+        return patch.object(UsedCapacity, "seconds", lambda _: 0.1 * self.simulation.now)
+
+    def _add_pod(self, member: SimulatedMember) -> None:
+        member.machine.commands = partial(self._command, member)
+        self._members.append(member)
+
+    def _command(self, caller: SimulatedMember, _: Sequence[str], order: bytes) -> int:
+        self._calls.put_nowait((json.loads(order)["nodes"], services_of(caller).image()))
+        return 0
+
+    async def play(self, workloads: RunningWorkloads) -> None:
+        self.spawn(self._run_stateful_set())
+        await self._want(_MOST)
+        await self._maybe_crash()
+        await self._until(
+            "replicas on the last node", lambda: any(_holds(image, _MOST) for image in self._images()), _STEP_SECONDS
+        )
+        await self._maybe_crash()
+        await self._until_ready(60)
+        await self._want(3)
+        if self._outage != "never":
+            await self._until(f"the moment {self._outage!r}", self._is_outage_due, _STEP_SECONDS)
+            victim = self._rng.choice(self._members[:3])
+            victim.crash()
+            await asyncio.sleep(_OUTAGE_SECONDS)
+            await self._until("the end of all drains in an outage", lambda: not self._is_draining(), 40)
+            victim.start()
+            self.done["outage"] += 1
+        await self._until("three nodes", lambda: {len(image.brokers) for image in self._images()} == {3}, _STEP_SECONDS)
+
+    def _is_outage_due(self) -> bool:
+        if self._outage == "draining":
+            return self._is_draining()
+        return self._outage == "before" or not all(_holds(image, _MOST) for image in self._images())
+
+    def _is_draining(self) -> bool:
+        return any(weight_of(image, pod.node_id, 1.0) == 0 for image in self._images() for pod in self._members)
+
+    def _images(self) -> list[MetadataImage]:
+        return [services_of(member).image() for member in self._members if member.ready]
+
+    async def _want(self, nodes: int) -> None:
+        while True:
+            for member in self._members:
+                if member.ready and services_of(member).quorum.leading:
+                    controller = services_of(member).metadata.controller
+                    with suppress(ApiError, ClientError):  # the next controller is asked again
+                        await member.machine.run(controller.set_config(ConfigKind.BROKER, "", _LEAST, str(nodes)))
+                        return
+            await asyncio.sleep(1)
+
+    async def _run_stateful_set(self) -> None:
+        cluster = self.stage.cluster
+        while True:
+            wanted, image = await self._calls.get()
+            while len(self._members) > wanted:
+                last = self._members.pop()
+                assert not _holds(image, last.node_id), f"{wanted} pods would remove {last.name}, which has replicas"
+                down = [member.name for member in self._members if not image.brokers[member.node_id].active]
+                assert not down, f"{last.name} is removed while {down} are down"
+                await last.stop()
+                self._removed[last.node_id] = cluster.members.pop(last.node_id)
+                self.done["node removed"] += 1
+            while len(self._members) < wanted:
+                assert wanted <= _MOST, f"{wanted} pods are more than sprawl.autoscale.nodes.max"
+                member = self._removed.pop(len(self._members) + 1, None) or cluster.join()  # a set keeps its volumes
+                cluster.members[member.node_id] = member
+                self._add_pod(member)
+                member.start()
+                self.done["node added"] += 1
+
+
+def _holds(image: MetadataImage, node: int) -> bool:
+    return any(node in partition.replicas for topic in image.topics.values() for partition in topic.partitions)
