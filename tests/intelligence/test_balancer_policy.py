@@ -243,3 +243,8 @@ def test_no_replica_moves_onto_the_machine_of_another_or_into_a_fuller_rack() ->
         machines=np.array([0, 0, 1, 1, 2, 3]),
     )
     assert [replica_moves(0.9)(cluster, source).targets.tolist() for source in (0, 4)] == [[1, 5], [5]]
+
+
+def test_overload_is_not_just_moved_to_another_node() -> None:
+    made = plan(cluster([[0, 1], [0, NOBODY]], nodes=2), expected([115, 1]), replace(CALM, replica_moves=0))
+    assert (made.moves, made.held) == ((), HoldReason.NO_HELP)

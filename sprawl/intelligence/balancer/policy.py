@@ -39,8 +39,7 @@ _SOURCES: Final = 3
 _NOTHING: Final = 1e-9
 _EMPTIER: Final = 1e-4
 """Among moves with the same gain, this prefers the emptier target."""
-
-
+_LEAST_RELIEF: Final = 0.03
 _LEADER_GAIN: Final = 0.003
 """Least gain in pressure (`projection`) for which a leader moves. A node at a tenth of its capacity above the limit, at
 one horizon, counts 0.1."""
@@ -133,10 +132,11 @@ class BalancingPolicy:
                 pass
         if self._settings.even and not draft.moves and not draft.pressed:
             self._even_out(draft, copies)
-        is_stuck = worst > self._settings.limit and not draft.moves and not under_way
-        return BalancePlan(
-            tuple(self._promised(draft, without)), HoldReason.NO_HELP if is_stuck else HoldReason.NOT, worst
-        )
+        moves = tuple(self._promised(draft, without))
+        if all(map(_only_shifts_overload, moves)):
+            moves = ()  # their partitions rest all the same
+        is_stuck = worst > self._settings.limit and not moves and not under_way
+        return BalancePlan(moves, HoldReason.NO_HELP if is_stuck else HoldReason.NOT, worst)
 
     def _promised(self, draft: _PlanDraft, without: Mapping[Goal, Array]) -> Iterator[PlannedMove]:
         """Yields the moves with the expected load of their nodes without the plan, and after all its moves."""
@@ -227,6 +227,12 @@ class BalancingPolicy:
     def _make(self, draft: _PlanDraft, move: PlannedMove, one: Candidates) -> None:
         self._recent_moves.write(draft.now, move)
         draft.make(move, one)
+
+
+def _only_shifts_overload(move: PlannedMove) -> bool:
+    """Returns True if the plan leaves the move's target about as overloaded as its source was."""
+    is_for_load = move.goal in (Goal.CPU, Goal.NETWORK)
+    return is_for_load and move.target_after > max(1.0, move.before - _LEAST_RELIEF)
 
 
 def _size(draft: _PlanDraft, one: Candidates) -> float:
