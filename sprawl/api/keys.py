@@ -10,7 +10,8 @@ from sprawl.api.record_search import answer_with
 from sprawl.api.records import PAGE_BYTES
 from sprawl.contract.fields import Spec
 from sprawl.contract.records import MOST_MATCHES, KeyErasure, RecordsOfKey
-from sprawl.operations.key_erasure import erase_key
+from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, StoredKey, StoredKeyQuery
+from sprawl.operations.key_erasure import ErasureStep, erase_key
 from sprawl.operations.key_search import KeySearch
 from sprawl.operations.record_reading import refusal_for
 from sprawl.reading.left_out import LeftOut
@@ -55,13 +56,26 @@ class KeyRoutes(HttpRoutes):
     async def get_key_copies(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
         """Plan or check the erasure of a key: where it can still be read, and until when."""
         reader, key_bytes = self._reader_and_key(call, topic, key, encoding)
-        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, execute=False, seconds=_SECONDS)
+        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, ErasureStep.CHECK, seconds=_SECONDS)
 
     @route("DELETE", "/v1/topics/{topic}/keys/{key}", problems=(404, 409, 429))
     async def delete_key(self, call: ApiCall, topic: str, key: str, encoding: KeyEncoding = "text") -> KeyErasure:
         """Write a tombstone to each partition of a compacted topic that has the key. Check `gaps` in the answer."""
         reader, key_bytes = self._reader_and_key(call, topic, key, encoding)
-        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, execute=True, seconds=_SECONDS)
+        return await erase_key(self._cluster.of(call.caller), reader, key_bytes, ErasureStep.WRITE, seconds=_SECONDS)
+
+    @route("GET", "/v1/topics/{topic}/stored-key", problems=(404,))
+    async def get_stored_key(
+        self,
+        call: ApiCall,
+        topic: str,
+        keys: Annotated[str, "The key in base64. Other bytes of the same key may follow, after commas."] = "",
+        seconds: Annotated[int, "Longest time of the search.", Spec(1, LONGEST_SEARCH_SECONDS)] = 20,
+        only_table: Annotated[bool, "true: search only the topic's table."] = False,
+    ) -> StoredKey:
+        """Search all disks, buckets and table files for the values of a key. Check `unsearched` in the answer."""
+        key, *forms = (self._reader_and_key(call, topic, form, "base64")[1] for form in keys.split(","))
+        return await self._cluster.of(call.caller).stored_key(StoredKeyQuery(topic, key, forms, seconds, only_table))
 
     def _reader_and_key(self, call: ApiCall, topic: str, key: str, encoding: str) -> tuple[RecordReader, bytes]:
         """Raises `Problem`."""

@@ -9,6 +9,7 @@ from typing import Annotated, Final, Literal
 from msgspec import UNSET, Struct
 
 from sprawl.contract.fields import INT32, INT64, Omittable, Spec
+from sprawl.contract.stored_keys import StoragePlace
 
 MOST_RECORDS: Final = 1000
 MOST_MATCHES: Final = 500
@@ -160,9 +161,9 @@ class RecordsOfKey(FoundRecords, kw_only=True):
 
 
 class KeyCopy(Struct):
-    place: Literal["partition", "tier", "table"]
+    place: Literal["partition", StoragePlace]
     partition: int | None = None
-    records: Annotated[int | None, "Readable records of the key with a value; null: not searched."] = None
+    records: Annotated[int | None, "Records of the key with a value; null: not searched."] = None
     latest: Annotated[int | None, "Timestamp of the key's last record there."] = None
     tombstone: Annotated[Literal["missing", "written", "present"] | None, "The key's tombstone in this partition."] = (
         None
@@ -170,12 +171,14 @@ class KeyCopy(Struct):
     gone_by: Annotated[int | None, "Time by which the values are gone, once the tombstones exist; null: no limit."] = (
         None
     )
+    node: Annotated[int | None, "The node of a disk."] = None
+    file: Annotated[str | None, "One of the files or objects with a value."] = None
 
 
 class KeyErasure(Struct):
     """Times are milliseconds since 1970."""
 
     copies: list[KeyCopy]
-    readable: Annotated[bool | None, "True if values of the key can still be read; null: unknown, see the others."]
+    readable: Annotated[bool | None, "True if a reader, a file or an object has a value; null: unknown, see `gaps`."]
     gaps: Annotated[list[str], "Reasons why the search may have missed records."]
     notes: list[str]

@@ -20,6 +20,7 @@ from sprawl.node.delays_feature import DelaysFeature
 from sprawl.node.deleted_topics_feature import DeletedTopicsFeature
 from sprawl.node.diagnosis_feature import DiagnosisFeature
 from sprawl.node.disks_feature import DisksFeature
+from sprawl.node.erasure_feature import ErasureFeature
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.links_feature import LinksFeature
@@ -92,6 +93,7 @@ class Services(NodeParts):
         delays = self.delays = DelaysFeature(self, metadata, records, groups)
         mirrors = self.mirrors = LinksFeature(self, metadata, records, groups, secret)
         monitoring = self.monitoring = MonitoringFeature(self, metadata, tiers, records, transactions)
+        self.erasure = ErasureFeature(self, metadata, tiers, records, registry, tables)
         self.diagnosis = DiagnosisFeature(self, metadata)
         serving = metadata, secret, logins, quotas, tiers, records, transactions, shares, groups
         self.features: Sequence[NodeFeature] = (

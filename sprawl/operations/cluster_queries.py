@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.secret_rotation import SecretRotation
+from sprawl.contract.stored_keys import StoredKey, StoredKeyQuery
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
@@ -100,6 +101,10 @@ class ClusterQueries(Protocol):
 
         Raises `ClusterRefusedError`.
         """
+        ...
+
+    async def stored_key(self, query: StoredKeyQuery) -> StoredKey | None:
+        """Searches the files and objects of a topic; None if the cluster cannot. Raises `ClusterRefusedError`."""
         ...
 
     async def traffic_drops(self) -> list[TrafficDrop]:

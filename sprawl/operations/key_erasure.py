@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import math
+from base64 import b64decode
 from collections.abc import Iterator, Sequence
+from enum import Enum, auto
+from typing import Literal
 
 from sprawl.config.topics import FOREVER, TopicConfig
 from sprawl.contract.records import KeyCopy, KeyErasure
+from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, StoredKey, StoredKeyQuery, StoredValues
 from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of
@@ -16,13 +20,21 @@ from sprawl.operations.moved_keys import tombstone_for
 from sprawl.operations.record_lines import RecordLine
 from sprawl.operations.record_writing import Writer
 from sprawl.reading.reader import RecordReader
+from sprawl.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
 
 
+class ErasureStep(Enum):
+    PLAN = auto()
+    WRITE = auto()
+    CHECK = auto()
+    """Only this step searches all files and objects, and so can tell that no value is left."""
+
+
 async def erase_key(
-    cluster: ClusterQueries, reader: RecordReader, key: bytes, *, execute: bool, seconds: float = math.inf
+    cluster: ClusterQueries, reader: RecordReader, key: bytes, step: ErasureStep, *, seconds: float = math.inf
 ) -> KeyErasure:
-    """Only plans without `execute`. `seconds` limits the search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
+    """`seconds` limits each search. Raises `ClusterRefusedError`, `QuotaUsedUp`."""
     topic = reader.topic
     described = {setting.name: setting.value for setting in await settings_of(cluster, "topic", topic) if setting.value}
     config = OwnTopicSettings.described(described).in_force(None)
@@ -33,54 +45,101 @@ async def erase_key(
         raise ClusterRefusedError(reason, CONFLICT)
     if config.sprawl_link:
         raise ClusterRefusedError(f"{topic} is a mirror: erase the key at the source of its link", CONFLICT)
-    stored, search = await KeySurvey(cluster, reader, key, seconds).stored()
+    survey = KeySurvey(cluster, reader, key, seconds)
+    stored, search = await survey.stored()
     gaps = list(search.gaps(topic))
     if search.held_back:
         gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records behind an open transaction")
-    has_table = config.sprawl_table_mode != "off"
-    tombstones = [tombstone_for(form) for form in stored if form.is_live]
-    if has_table and not stored:  # a table keeps rows that retention has deleted from the topic
-        tombstones.append(RecordLine(key, None))
-    if execute and tombstones:
+    notes = list(_notes(topic, config))
+    is_check = step is ErasureStep.CHECK
+    in_files = StoredKey([], [])
+    if is_check or config.sprawl_table_mode != "off":
+        forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
+        query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
+        in_files = await _search_files(cluster, query)
+        (gaps if is_check or not stored else notes).extend(in_files.unsearched)
+    if is_check and config.sprawl_deliver_to:
+        gaps.append("the index of a delay topic cannot be searched")
+    if not stored and not in_files.values and survey.key.fits_no_key:
+        reason = f"the key fits no schema of the keys in {topic}: type it as `topic consume -f json` shows keys"
+        raise ClusterRefusedError(reason, CONFLICT)
+    only_in_table = _only_in_table(stored, in_files)
+    tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]
+    if step is ErasureStep.WRITE and tombstones:
         await Writer(cluster, topic, Codec.NONE).write(tombstones)
-    now_ms = cluster.now_ms()
-    copies = list(_copies(stored, config, now_ms, is_done=execute))
-    may_be_in_table = has_table and (copies[-1].gone_by is None or copies[-1].gone_by > now_ms)
-    readable = any(form.values for form in stored) or (None if gaps or may_be_in_table else False)
-    return KeyErasure(copies, readable, gaps, list(_notes(topic, config)))
+    copies = list(_copies(stored, in_files, config, cluster.now_ms(), step))
+    has_values = any(copy.records for copy in copies)
+    return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
 
 
-def _copies(stored: Sequence[KeyInPartition], config: TopicConfig, now_ms: int, *, is_done: bool) -> Iterator[KeyCopy]:
-    """The table comes last."""
-    erased_ms = max((now_ms if form.is_live else form.last.timestamp for form in stored), default=now_ms)
-    lag_ms = config.max_compaction_lag_ms
+async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> StoredKey:
+    reason = "that takes Sprawl 0.6 or later, and a node with --http"
+    try:
+        if (in_files := await cluster.stored_key(query)) is not None:
+            return in_files
+    except ClusterRefusedError as refusal:
+        reason = str(refusal).rstrip(".")
+    places = "the table was" if query.only_table else "disks, buckets and tables were"
+    return StoredKey([], [f"{places} not searched: {reason}"])
 
-    def after(delay_ms: int) -> int | None:
-        return erased_ms + delay_ms if 0 <= delay_ms < FOREVER else None
 
+def _only_in_table(stored: Sequence[KeyInPartition], in_files: StoredKey) -> list[StoredValues]:
+    """A table keeps rows that retention has deleted from the topic."""
+    in_topic = {(form.partition, bytes(form.last.key or b"")) for form in stored}
+    in_table = (rows for rows in in_files.values if rows.place == "table")
+    return [rows for rows in in_table if (rows.partition, b64decode(rows.key)) not in in_topic]
+
+
+def _tombstone_for_rows(rows: StoredValues) -> RecordLine:
+    headers = () if rows.schema_header is None else ((RecordPart.KEY.header, b64decode(rows.schema_header)),)
+    return RecordLine(b64decode(rows.key), None, headers, rows.partition)
+
+
+def _copies(
+    stored: Sequence[KeyInPartition], in_files: StoredKey, config: TopicConfig, now_ms: int, step: ErasureStep
+) -> Iterator[KeyCopy]:
+    only_in_table = _only_in_table(stored, in_files)
+    times = [now_ms if form.is_live or only_in_table else form.last.timestamp for form in stored]
+    delays_ms = _delays_ms(config)
+    gone_by = {place: max(times, default=now_ms) + delay for place, delay in delays_ms.items() if delay < FOREVER}
+    new_tombstone: Literal["written", "missing"] = "written" if step is ErasureStep.WRITE else "missing"
     for form in stored:
-        copy = KeyCopy("partition", form.partition, form.values, form.last.timestamp, "present", after(lag_ms))
-        if form.is_live:
-            copy.tombstone = "written" if is_done else "missing"
-        yield copy
-    if config.remote_storage_enable and stored:
-        yield KeyCopy("tier", gone_by=after(2 * lag_ms) if config.is_backed_up else None)
-    if config.sprawl_table_mode != "off":
-        erase_lag_ms = config.sprawl_table_erase_lag_ms
+        tombstone = new_tombstone if form.is_live else "present"
         yield KeyCopy(
-            "table", gone_by=None if erase_lag_ms < 0 else after(erase_lag_ms + config.sprawl_table_target_lag_ms)
+            "partition", form.partition, form.values, form.last.timestamp, tombstone, gone_by.get("partition")
         )
+    for values in in_files.values:
+        copy = KeyCopy(values.place, values.partition, values.records, node=values.node, file=values.file)
+        if values in only_in_table:
+            copy.tombstone = new_tombstone
+        if (stored or values.place == "table") and "-stray/" not in values.file:
+            copy.gone_by = gone_by.get(values.place)
+        yield copy
+    places = {values.place for values in in_files.values}
+    count = None if in_files.unsearched else 0
+    if config.remote_storage_enable and stored and "tier" not in places:
+        yield KeyCopy("tier", records=count if step is ErasureStep.CHECK else None, gone_by=gone_by.get("tier"))
+    if config.sprawl_table_mode != "off" and (stored or in_files.unsearched) and "table" not in places:
+        yield KeyCopy("table", records=count, gone_by=gone_by.get("table"))
+
+
+def _delays_ms(config: TopicConfig) -> dict[str, int]:
+    """Returns the time from a tombstone until the values are gone, for the places where the topic's settings tell."""
+    lag_ms = config.max_compaction_lag_ms
+    delays_ms = {"partition": lag_ms, "disk": lag_ms + config.file_delete_delay_ms}
+    if config.is_backed_up:
+        delays_ms["tier"] = 2 * lag_ms
+    if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms >= 0:
+        delays_ms["table"] = config.sprawl_table_erase_lag_ms + config.sprawl_table_target_lag_ms
+    return delays_ms
 
 
 def _notes(topic: str, config: TopicConfig) -> Iterator[str]:
     if config.max_compaction_lag_ms == FOREVER:
         command = f"sprawl-admin config alter topic {topic} --set max.compaction.lag.ms=86400000"
         yield f"compaction has no time limit: `{command}`"
-    if config.sprawl_table_mode != "off":
-        if config.sprawl_table_erase_lag_ms < 0:
-            command = f"sprawl-admin config alter topic {topic} --set sprawl.table.erase.lag.ms=86400000"
-            yield f"the table keeps all rows of the key: `{command}`"
-        else:
-            yield "the table is not searched: its time follows from the tombstones in the topic"
+    if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms < 0:
+        command = f"sprawl-admin config alter topic {topic} --set sprawl.table.erase.lag.ms=86400000"
+        yield f"the table keeps all rows of the key: `{command}`"
     if config.sprawl_deliver_to:
         yield f"delivered records are in {config.sprawl_deliver_to}: erase the key there, too"

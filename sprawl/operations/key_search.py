@@ -86,7 +86,7 @@ class KeySearch:
         """`seconds` is the time after which the search goes no further back. `most_bytes` limits the records."""
         self._cluster = cluster
         self._reader = reader
-        self._key = WantedKey(key, reader.codecs)
+        self.key = WantedKey(key, reader.codecs)
         self._deadline_ms = cluster.now_ms() + seconds * 1000
         self._most_bytes = most_bytes
         self._limit = 1
@@ -111,14 +111,14 @@ class KeySearch:
 
     async def _search_all(self) -> KeyRecords:
         others = await leaders_of(self._cluster, [self._reader.topic])
-        usual = [(self._reader.topic, number) for number in usual_partitions(self._key.typed, len(others))]
+        usual = [(self._reader.topic, number) for number in usual_partitions(self.key.typed, len(others))]
         await self._search({part: others.pop(part) for part in usual})
         await self._search(others)
         result = self._result
         if self._throttled is not None and not result.records:
             raise self._throttled
         result.has_more = self._wants_history and bool(self._full)
-        result.schema_problem = self._key.problem
+        result.schema_problem = self.key.problem
         for partitions in (result.searched, result.unavailable, result.unfinished, result.held_back):
             partitions.sort()
         return result
@@ -215,13 +215,13 @@ class KeySearch:
         """Returns the last records of the key, and those without a known key. Runs in `RecordReader.run`."""
         last = _LastRecords(self._limit, self._most_bytes)
         unreadable = []
-        pieces = (piece for piece in batches.pieces() if isinstance(piece, LeftOut) or self._key.may_be_in(piece))
+        pieces = (piece for piece in batches.pieces() if isinstance(piece, LeftOut) or self.key.may_be_in(piece))
         for record in resting(batches.records_of(pieces)):
             known = record.beginning if isinstance(record, LeftOut) else record
             if known is None:
                 assert isinstance(record, LeftOut), "all others have a key"
                 unreadable.append(record)
-            elif self._key.is_key_of(known) and (visible := self._reader.masked(known)).key == known.key:
+            elif self.key.is_key_of(known) and (visible := self._reader.masked(known)).key == known.key:
                 last.add(self._kept(record, visible))
         return last.records, unreadable
 

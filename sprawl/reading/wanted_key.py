@@ -6,6 +6,7 @@ The records name their schemas, so no subject, strategy or version has to be gue
 from __future__ import annotations
 
 import json
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
@@ -28,17 +29,45 @@ _ID_BYTES: Final = 5
 class WantedKey:
     """The methods raise `SchemaNeeded`."""
 
-    def __init__(self, typed: bytes, codecs: LoadedCodecs | None) -> None:
+    def __init__(self, typed: bytes, codecs: LoadedCodecs | None, forms: Collection[bytes] = ()) -> None:
+        """`forms`: other bytes that are known to be this key."""
         self.typed: Final = typed
+        self._forms = (typed, *forms)
+        self._unknown_schemas: set[SchemaId] = set()
+        self._has_seen_plain_keys = False
         self._codecs = codecs
         self._meanings: list[Any] | None = None
         self._encodings: dict[SchemaId, set[bytes]] = {}
         self.problem = ""
         """Reason why some keys with a schema could not be compared."""
 
+    @property
+    def fits_no_key(self) -> bool:
+        """Returns True if all keys so far have a schema, and none of these schemas can encode this key."""
+        has_others = self._has_seen_plain_keys or self._unknown_schemas or self.problem
+        return bool(self._encodings) and not has_others and not any(self._encodings.values())
+
+    def framed(self) -> Iterator[bytes]:
+        """Yields the key behind the id of each schema so far."""
+        for schema, encodings in self._encodings.items():
+            if isinstance(schema, int):
+                yield from (schema.to_bytes(_ID_BYTES) + encoding for encoding in encodings)
+
+    def doubts(self) -> Iterator[str]:
+        """Yields the reasons why keys so far may be this one, although they were not recognized."""
+        if self.problem:
+            yield f"keys with a schema were not compared: {self.problem}"
+        known = {int.from_bytes(form[:_ID_BYTES]) for form in self._forms}
+        is_text = self.typed.decode(errors="surrogateescape").isprintable()
+        if is_text and (unknown := self._unknown_schemas - known):
+            yield (
+                f"some keys are binary, or have schema {min(map(str, unknown))}, which the nodes do not know: "
+                "give the key's bytes in base64, or set sprawl.schema.registry.url"
+            )
+
     def may_be_in(self, piece: BatchPiece) -> bool:
         """Returns False if no record of the piece has the key, without an object for each record."""
-        if piece.may_have([self.typed]):
+        if piece.may_have(self._forms):
             return True
         if self._codecs is None:
             return False
@@ -49,6 +78,7 @@ class WantedKey:
             return True  # the walk names the damage
         if _KEY.header.encode() in content or any(front[0] == 1 for front in fronts):  # by a GUID
             return True
+        self._has_seen_plain_keys |= any(front[0] or len(front) < _ID_BYTES for front in fronts)
         for front in sorted(front for front in fronts if front[0] == 0 and len(front) == _ID_BYTES):
             schema = int.from_bytes(front)
             codec = self._codec(schema)
@@ -59,14 +89,16 @@ class WantedKey:
         return False
 
     def is_key_of(self, record: Record) -> bool:
-        if record.key is None or record.key == self.typed:
+        if record.key is None or record.key in self._forms:
             return record.key is not None
         try:
             framed = unframe(_KEY, bytes(record.key), headers_of(record))
             codec = self._codec(framed.schema)
             if isinstance(codec, JsonSchemaCodec):  # JSON has many spellings
+                self._encoded(framed.schema, codec)  # for `fits_no_key` and `framed`
                 return without_nulls(codec.decode(framed)[0]) in self._values()
         except SchemaError:  # the key is only bytes
+            self._has_seen_plain_keys = True
             return False
         return codec is not None and _encoding_of(framed) in self._encoded(framed.schema, codec)
 
@@ -76,6 +108,8 @@ class WantedKey:
         except SchemaError as problem:
             if is_undecided(problem):
                 self.problem = str(problem)
+            else:
+                self._unknown_schemas.add(schema)
             return None
 
     def _encoded(self, schema: SchemaId, codec: SchemaCodec) -> set[bytes]:

@@ -627,6 +627,9 @@ class LogManager:
         await self._store_high_watermarks()
         await self._store.flush()
 
+    async def overwrite_write_ahead(self) -> None:
+        await self._write_ahead.overwrite()
+
     async def close(self) -> None:
         """Close everything so that the next start has nothing to recover."""
         await cancel_all([self._background])

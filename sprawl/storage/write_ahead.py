@@ -57,6 +57,8 @@ _ROOM_SECONDS: Final = 0.05
 """Time for which free space counts once it was found. Asking for each frame took 3% of a lone record's time."""
 _LOGS_AT_ONCE: Final = 16
 """Segments that are written in one turn of the event loop: about a millisecond."""
+_LAPS_TO_OVERWRITE: Final = 4
+"""A record is gone when its own lap has ended, and the next lap in each file. An end may be under way already."""
 _WIPE_BYTES: Final = 1024 * 1024
 """Zeros for one sync, so that the syncs of producers wait behind little."""
 
@@ -102,6 +104,8 @@ class WriteAheadLog:
         """The next lap, or the last one until its file is free."""
         self._lap_number = 0
         self._lap_is_due = asyncio.Event()
+        self._ended_laps = 0
+        self._lap_has_ended = asyncio.Event()
         self._synced = Synced(0, 0)
         self._failed = False
         self._has_room_until = -inf
@@ -259,6 +263,8 @@ class WriteAheadLog:
                     await _write_segments(self._lap)
                     if self._lap_is_due.is_set() or clock.monotonic() - lap_began >= _LAP_SECONDS:
                         await self._next_lap()
+                        self._ended_laps += 1
+                        self._lap_has_ended.set()
                         lap_began = clock.monotonic()
                     await self._sync_receipts(self._lap)
                 problem = ""
@@ -269,6 +275,14 @@ class WriteAheadLog:
                 problem = str(error) or repr(error)
             if problem:
                 await sleep(_WRITE_SECONDS)
+
+    async def overwrite(self) -> None:
+        """Returns once the files have none of their present records. The caller limits the time."""
+        goal = self._ended_laps + _LAPS_TO_OVERWRITE
+        while self._lap_bytes and self._ended_laps < goal:
+            self._lap_has_ended.clear()
+            self._lap_is_due.set()
+            await self._lap_has_ended.wait()
 
     async def _make_files(self) -> None:
         """Replaces the files of the former process, once all its entries are replayed. Raises `OSError`."""

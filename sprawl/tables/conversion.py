@@ -162,6 +162,16 @@ class EraseRows:
 
 
 @dataclass(frozen=True, slots=True)
+class RowKeys:
+    """The answer of `row_keys.py`."""
+
+    batches: dict[int, bytearray]
+    """By partition: a record with an empty value for each row that is no tombstone."""
+    problem: str
+    """The reason why the file may have further keys."""
+
+
+@dataclass(frozen=True, slots=True)
 class FinishMerge:
     """Asks for the merged file."""
 

@@ -27,7 +27,7 @@ from sprawl.tables.conversion import TableMode
 from sprawl.tables.converter_process import ConverterProcess
 from sprawl.tables.node_requests import GROUP, NodeRequests, topics_with_tables
 from sprawl.tables.table_deletions import TableDeletions
-from sprawl.tables.table_store import TableStore, location, open_table_store, reader_settings
+from sprawl.tables.table_store import TableStore, location, open_table_store, reader_settings, url_of_tables
 from sprawl.tables.table_writer import TableWriter, WriterProgress, WriterSettings
 from sprawl.tables.topic_reader import LostRecords, TopicReader
 from sprawl.tables.topic_table import Lake, TopicTable
@@ -101,8 +101,7 @@ class NodeTables:
 
     @property
     def url(self) -> str:
-        directory = self._runtime.files.absolute(self._config().data_dir)
-        return self._config().table_url or f"file://{directory}/tables"
+        return url_of_tables(self._config(), self._runtime)
 
     def lags(self) -> dict[str, tuple[float, float]]:
         """Returns the seconds for which records wait, and the target, by topic."""

@@ -15,6 +15,7 @@ from urllib.parse import urlsplit
 
 from crc32c import crc32c as checksum
 
+from sprawl.config.broker import BrokerConfig
 from sprawl.objects.contract import Content, ListedObject, ObjectInfo, Page
 from sprawl.objects.directory import translated
 from sprawl.objects.errors import NotFound, PreconditionFailed
@@ -44,6 +45,10 @@ async def open_table_store(url: str, runtime: Runtime, opened: OpenStore = open_
         await store.close()
         raise
     return store
+
+
+def url_of_tables(config: BrokerConfig, runtime: Runtime) -> str:
+    return config.table_url or f"file://{runtime.files.absolute(config.data_dir)}/tables"
 
 
 def location(url: str) -> str:

@@ -117,15 +117,21 @@ class Lake:
 
         Raises `StoreError`.
         """
-        known = "" if topic_id is None else str(topic_id)
-        places = self._places(topic, known)
-        for table in places:
-            if _is_of(await table.rows.newest(), known):
-                return table  # a place before it may be free by now
-        for table in places:
+        if (existing := await self.find(topic, topic_id)) is not None:
+            return existing  # a place before it may be free by now
+        known = str(topic_id or "")
+        for table in self._places(topic, known):
             if _is_of(await _created(table.rows, NEW_TABLE, {TOPIC_ID: known}), known):
                 break
         return table
+
+    async def find(self, topic: str, topic_id: UUID | None) -> TopicTable | None:
+        """Raises `StoreError`."""
+        known = str(topic_id or "")
+        for table in self._places(topic, known):
+            if _is_of(await table.rows.newest(), known):
+                return table
+        return None
 
     async def delete(self, topic: str, topic_id: UUID) -> None:
         """Deletes the table of a deleted topic, if it is still there. Raises `StoreError`."""

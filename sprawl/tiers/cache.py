@@ -166,6 +166,12 @@ class ChunkCache:
             async with self._writing:
                 await self._runtime.in_thread(lambda: self._remove([name]))
 
+    async def drop_topic(self, topic_id: UUID) -> None:
+        """Also drops the chunks that only the memory has, because their topic is unknown."""
+        for name in [*self._memory, *self._disk]:
+            if self._topics.get(name) in (topic_id, None):
+                await self.drop(name)
+
     def _remember(self, name: Name, data: Content) -> None:
         if name not in self._memory:
             self._memory[name] = data

@@ -69,6 +69,11 @@ class SecondRegion:
         self._orphaned_objects = OrphanedObjects(second, config.sprawl_tier_orphan_grace_ms)
 
     @property
+    def store(self) -> ObjectStore:
+        assert self._second is not None, "opened"
+        return self._second
+
+    @property
     def behind(self) -> Behind:
         """For the partitions that this node owns; all of their segments until the second bucket was listed."""
         return self._mirror.behind(self._runtime.clock.wall_ms())

@@ -44,6 +44,7 @@ from sprawl.tiers.backup_age import BackupAges
 from sprawl.tiers.backups import Backups, BucketContents, Catalogued, GroupRecords
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
+from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.compacting import TierCompaction
 from sprawl.tiers.condensing import Condensing
@@ -61,7 +62,7 @@ from sprawl.tiers.rehearsal import RestoreRehearsals
 from sprawl.tiers.scrubber import TierScrubber
 from sprawl.tiers.second_region import SecondRegion
 from sprawl.tiers.segment_repair import DamagedSegments, NoteEvent, TierSegmentRepair
-from sprawl.tiers.segments import TierSegment
+from sprawl.tiers.segments import LOG, TierSegment, object_name
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.trash_keeper import TrashKeeper
 from sprawl.tiers.uploads import Uploads
@@ -274,6 +275,15 @@ class TierService:
     @property
     def cached_bytes(self) -> int:
         return 0 if self._cache is None else self._cache.disk_bytes
+
+    async def forget_cached(self, topic_id: UUID) -> None:
+        if self._cache is not None:
+            await self._cache.drop_topic(topic_id)
+
+    def uploading(self, key: TopicIdPartition) -> set[str]:
+        """Returns the objects whose upload has begun, and has neither ended nor been given up."""
+        begun = (entry for entry in self.catalogs[key].unfinished if entry.state is SegmentState.COPY_STARTED)
+        return {object_name(*key, entry.segment) + LOG for entry in begun}
 
     def _led(self) -> list[TopicIdPartition]:
         return [(partition.topic_id, partition.index) for partition in self._partitions() if partition.leading]

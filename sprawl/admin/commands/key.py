@@ -26,9 +26,9 @@ from sprawl.schemas.exact_json import bytes_of_json
 
 app: Final = typer.Typer()
 _CHECKED: Final = {
-    True: ("values of the key can still be read", UNHEALTHY),
+    True: ("values of the key are still stored", UNHEALTHY),
     None: ("no value of the key was found, but not all copies were searched", PARTIAL),
-    False: ("no value of the key can be read", 0),
+    False: ("no value of the key can be read: all copies were searched", 0),
 }
 
 
@@ -103,7 +103,9 @@ def topic_erase(
     topic: Topic,
     key: Annotated[str, typer.Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
     is_base64: Annotated[bool, typer.Option("--base64", help="The key is given as its bytes in base64.")] = False,
-    check: Annotated[bool, typer.Option("--check", help="End with 7 while values of the key can be read.")] = False,
+    check: Annotated[
+        bool, typer.Option("--check", help="Search all copies; end with 7 while one has a value.")
+    ] = False,
     yes: Yes = False,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -112,11 +114,11 @@ def topic_erase(
 ) -> None:
     """Write a tombstone to each partition of a compacted topic that has a key. Without `--yes`, only show the plan.
 
-    Exit code 3: the topic has no such key. Exit code 8: some records, or the table, could not be searched.
+    Exit code 3: the topic has no such key. Exit code 8: some records or copies could not be searched.
 
     Example: `sprawl-admin topic erase customers --key c77 --yes`
     """
-    from sprawl.operations.key_erasure import erase_key  # `topic --help` imports this module
+    from sprawl.operations.key_erasure import ErasureStep, erase_key  # `topic --help` imports this module
 
     if check and yes:
         fail("Choose one of --check and --yes.", USAGE)
@@ -126,7 +128,8 @@ def topic_erase(
 
     async def work(session: Session) -> KeyErasure:
         reader = reader_of(topic, await schemas_for(settings, session, timeout))
-        return await erase_key(session, reader, wanted, execute=yes)
+        step = ErasureStep.CHECK if check else ErasureStep.WRITE if yes else ErasureStep.PLAN
+        return await erase_key(session, reader, wanted, step)
 
     erasure = run(target(bootstrap, timeout), work)
     if erasure.copies or not for_people(output):
@@ -148,6 +151,8 @@ def topic_erase(
 def _copy_cells(copy: KeyCopy) -> Cells:
     records = "not searched" if copy.records is None else copy.records
     gone_by = "no limit" if copy.gone_by is None else utc(copy.gone_by)
+    if copy.records == 0 or copy.place in ("journal", "trash", "second region"):  # the nodes' settings decide
+        gone_by = ""
     return {**all_cells(copy), "records": records, "latest": utc(copy.latest), "gone_by": gone_by}
 
 

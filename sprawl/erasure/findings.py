@@ -1,0 +1,124 @@
+"""Counts the values of a key in stored batches: also aborted, undecided and trimmed ones."""
+
+from __future__ import annotations
+
+from base64 import b64encode
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from functools import partial
+from typing import Final, NamedTuple
+
+from sprawl.contract.stored_keys import StoragePlace, StoredKey, StoredKeyQuery, StoredValues
+from sprawl.diskless.objects import BadJournalObject
+from sprawl.objects.errors import Corrupt, NotFound
+from sprawl.reading.batches import pieces_of
+from sprawl.reading.budget import LARGEST_RECORD
+from sprawl.reading.left_out import LeftOut
+from sprawl.reading.reader import RecordReader, resting
+from sprawl.reading.wanted_key import WantedKey
+from sprawl.runtime import Buffer
+from sprawl.schemas.framing import RecordPart
+from sprawl.storage.segment import size_at
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, Record, check_crc, headers, read_header
+
+_MOST_LISTINGS: Final = 6
+_MOST_GAPS: Final = 20
+
+
+class SearchedFile(NamedTuple):
+    place: StoragePlace
+    partition: int
+    name: str
+
+
+class _KeyForm(NamedTuple):
+    key: str
+    schema_header: str | None
+
+    @classmethod
+    def of(cls, record: Record) -> _KeyForm:
+        header = dict(record.headers).get(RecordPart.KEY.header)
+        return cls(b64encode(record.key or b"").decode(), None if header is None else b64encode(header).decode())
+
+
+class KeyFindings:
+    def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery) -> None:
+        self._node_id = node_id
+        self._reader = reader
+        self._key = WantedKey(query.key, reader.codecs, query.forms)
+        self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
+        self._gaps: list[str] = []
+
+    def result(self) -> StoredKey:
+        return StoredKey(list(self._values.values()), [*self._gaps, *self._key.doubts()])
+
+    def note_gap(self, reason: str) -> None:
+        if len(self._gaps) < _MOST_GAPS:
+            self._gaps.append(f"node {self._node_id}: {reason}")
+
+    async def search_each(
+        self, listing: Callable[[], Awaitable[Iterable[str]]], search: Callable[[str], Awaitable[None]]
+    ) -> None:
+        """Lists again after a search, because a file may have got a successor or another name meanwhile.
+
+        Goes backwards, because compaction moves the records of segments into the first one."""
+        seen: set[str] = set()
+        for attempt in range(_MOST_LISTINGS):
+            vanished = ""
+            for name in sorted(set(await listing()) - seen, reverse=True):
+                seen.add(name)
+                try:
+                    await search(name)
+                except (NotFound, FileNotFoundError):
+                    vanished = name
+                except (Corrupt, ProtocolError, BadJournalObject) as problem:
+                    self.note_gap(f"{name} cannot be read: {problem}")
+            if attempt and not vanished:
+                return
+        self.note_gap(f"files such as {vanished} are replaced faster than they are searched: try again")
+
+    async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
+        """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""
+        rest = b""
+        async for piece in pieces:
+            data = memoryview(rest + piece)
+            end = await self._reader.run(partial(_end_of_whole_batches, data))
+            await self.search_batches(file, data[:end])
+            rest = bytes(data[end:])
+        if rest:
+            raise ProtocolError("it ends within a batch")
+
+    async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
+        """Raises `ProtocolError`."""
+        node = self._node_id if file.place == "disk" else None
+        for form, count in (await self._reader.run(partial(self._count, memoryview(batches)))).items():
+            first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)
+            self._values.setdefault((file.place, file.partition, form), first).records += count
+
+    def _count(self, batches: memoryview) -> Counter[_KeyForm]:
+        counts = Counter[_KeyForm]()
+        for position, header in resting(headers(batches)):
+            if not check_crc(batches, position, header):
+                raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+            if header.is_control or not header.record_count:
+                continue
+            for piece in pieces_of(batches[position : position + header.size], header, LARGEST_RECORD):
+                records: Iterable[Record]
+                if not isinstance(piece, LeftOut):
+                    records = resting(piece.records()) if self._key.may_be_in(piece) else ()
+                elif piece.beginning is not None:
+                    records = [piece.beginning]
+                else:
+                    raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
+                values = (record for record in records if record.value is not None)
+                counts.update(_KeyForm.of(record) for record in values if self._key.is_key_of(record))
+        return counts
+
+
+def _end_of_whole_batches(data: memoryview) -> int:
+    """Raises `ProtocolError`."""
+    end = 0
+    while len(data) - end >= HEADER_SIZE and size_at(data, end) <= len(data) - end:
+        end += read_header(data, end).size
+    return end
