@@ -43,8 +43,10 @@ lake = partial(Lake, confirm=without_history)
 lake_table = partial(LakeTable, confirm=without_history)
 tier_bucket = partial(TierBucket, confirm=without_history, trash_ms=lambda: 0)
 cleaner = partial(Cleaner, unwritten=_nothing)
-tier_compaction = partial(TierCompaction, unwritten=_nothing)
 archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing, page_segments=lambda: 0)
+tier_compaction = partial(
+    TierCompaction, unwritten=_nothing, compacted_on_disks=lambda led: led.replica.lowest_local_start
+)
 retention_limits = partial(
     RetentionLimits, high_watermark_of=lambda log: log.durable_offset, tiered_until=lambda log: 0, unwritten=_nothing
 )

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import StrEnum
+from typing import Final
+from uuid import UUID
 
 from msgspec import Struct, field
 
+from sprawl.contract.calls import NodeCall
 from sprawl.contract.diagnosis import Diagnosis, Level
 
 
@@ -92,3 +95,12 @@ class BucketSummary(Struct, frozen=True):
     lacks_journals: bool
     healthy: bool
     findings: Sequence[TierFinding]
+
+
+class CompactedQuery(Struct):
+    partitions: list[tuple[UUID, int, int]]
+    """Topic id, partition and leader epoch."""
+
+
+COMPACTED_UNTIL: Final = NodeCall[CompactedQuery, list[int]]("compacted-until")
+"""Answers, for each partition, the offset before which the node's disk has no replaced record."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, Final
 
 from sprawl.events.event_log import RECORDS_DELETED
@@ -56,7 +56,11 @@ def _trimmed(_: Any, answer: Any) -> Iterator[str]:
 
 
 class LogOffsetHandlers(ApiHandlers):
-    def __init__(self, router: Router, authorizer: Authorizer) -> None:
+    def __init__(
+        self, router: Router, authorizer: Authorizer, note_trim: Callable[[Partition], Awaitable[None]] | None = None
+    ) -> None:
+        """`note_trim` tells the cloud tier, if the node has one."""
+        self._note_trim = note_trim
         self._router = router
         self._authorizer = authorizer
 
@@ -135,6 +139,8 @@ class LogOffsetHandlers(ApiHandlers):
             start = partition.delete_records(before)
             async with asyncio.timeout(timeout_ms / 1000 if timeout_ms > 0 else _DELETION_SECONDS):
                 await partition.until_deleted(start)
+                if self._note_trim is not None:
+                    await self._note_trim(partition)
             result.low_watermark = start
         except TimeoutError:
             result.error_code = int(ErrorCode.REQUEST_TIMED_OUT)

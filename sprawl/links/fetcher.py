@@ -323,11 +323,12 @@ class MirrorFetcher:
                 if reached > partition.log.log_start_offset and self._events.follows_start(partition.topic):
                     try:
                         partition.log.start.advance(reached)
-                        partition.trimmed_until = reached  # the source may have erased these records
                     except ApiError as problem:
                         log.warning("%s: old records not deleted yet, retrying: %s", partition, problem)
                         continue
                     partition.watchers.changed()
+                if reached > partition.trimmed_until and self._events.follows_start(partition.topic):
+                    partition.trimmed_until = reached  # the source may have erased these records
                 if reached < start:
                     continue
             del self._starts[key]

@@ -188,7 +188,9 @@ class RecordsFeature(NodeFeature):
             lambda: [each for each in logs.logs if each.topic not in INTERNAL_TOPICS],
             partitions.high_watermark_of,
             unwritten.begin,
+            lambda log: 0 if tiering is None else tiering.catalogs[log.topic_id, log.partition].dated_until,
         )
+        self._note_trim = None if tiering is None else tiering.note_trim
 
     def handlers(self, guard: TransactionGuard, pass_on: PassOn, check_schemas: CheckSchemas) -> Iterable[ApiHandlers]:
         node, config, access = self._node, self._node.config, self._metadata.authorizer
@@ -233,7 +235,7 @@ class RecordsFeature(NodeFeature):
         return (
             self._fetch,
             LogDirHandlers(node.logs, image, runtime.files, access),
-            LogOffsetHandlers(self.router, access),
+            LogOffsetHandlers(self.router, access, self._note_trim),
             self._produce,
         )
 

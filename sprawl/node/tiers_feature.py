@@ -11,6 +11,7 @@ from uuid import UUID
 from sprawl.config.definitions import ConfigError
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.loads import BACKUP, NodeBackup
+from sprawl.contract.tiers import COMPACTED_UNTIL, CompactedQuery
 from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.metadata.image import TIER_TOPIC
 from sprawl.metadata.kept_settings import brokers_without_tier, differing_settings, kept_settings, tiered_topics
@@ -65,7 +66,14 @@ class TiersFeature(NodeFeature):
             metadata.events.note,
             surely_leading,
             unwritten.begin,
+            metadata.calls,
         )
+        metadata.calls.serve(COMPACTED_UNTIL, self._compacted_until)
+
+    async def _compacted_until(self, requester: Requester, query: CompactedQuery) -> list[int]:
+        check_access(self._authorizer, requester, Operation.CLUSTER_ACTION, CLUSTER)
+        assert self.service is not None, "only a node with a tier serves the call"
+        return await self.service.compacted_replicas.answer(query)
 
     async def _backup(self, requester: Requester, _: NoQuery) -> NodeBackup | None:
         check_access(self._authorizer, requester, Operation.DESCRIBE, CLUSTER)

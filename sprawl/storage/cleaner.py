@@ -34,6 +34,7 @@ from sprawl.storage.reading import CutError
 from sprawl.storage.segment import DamagedError, Segment
 from sprawl.storage.segment_replacement import Replacement
 from sprawl.storage.segments import MAX_OFFSET_DELTA
+from sprawl.storage.tombstones import WaitingTombstones
 from sprawl.storage.transactions import AbortedBatches
 from sprawl.storage.walking import Pace, batches
 from sprawl_protocol.compression import TooLargeError
@@ -103,7 +104,9 @@ def must_stay(config: TopicConfig, age_ms: int, end: int, lacking: int | None) -
     return config.min_compaction_lag_ms > max(age_ms, 0)
 
 
-def due(log: Log, stable_offset: int, now_ms: int, lacking: int | None = None) -> Due | None:
+def due(
+    log: Log, stable_offset: int, now_ms: int, lacking: int | None = None, *, for_tombstones: bool = False
+) -> Due | None:
     """None: nothing, for now. `stable_offset`: the last stable one. `lacking`: see `RetentionLimits`. Pure."""
     config = log.config
     if not config.compacts or log.damaged is not None or log.failed is not None:
@@ -123,11 +126,11 @@ def due(log: Log, stable_offset: int, now_ms: int, lacking: int | None = None) -
         dirty += segment.size
         oldest = min(oldest, segment.created_ms, written)
         until = segment.next_offset
-    if not dirty:
+    if not dirty and not for_tombstones:
         return None
-    ratio = dirty / (clean + dirty)
+    ratio = dirty / max(clean + dirty, 1)
     overdue = now_ms - oldest > config.max_compaction_lag_ms
-    if not overdue and ratio < config.min_cleanable_dirty_ratio:
+    if not overdue and not for_tombstones and ratio < config.min_cleanable_dirty_ratio:
         return None
     return Due(log, start, until, stable_offset, ratio, overdue)
 
@@ -167,9 +170,12 @@ class Cleaner:
         logs: Callable[[], Sequence[Log]],
         high_watermark_of: Callable[[Log], int],
         unwritten: Callable[[Log], int | None],
+        dated_in_tier: Callable[[Log], int] = lambda _: 0,
     ) -> None:
         """`settings`: those in force now. `logs`: not those of the cluster's own topics, whose writers keep them
-        small. `unwritten`: see `RetentionLimits`."""
+        small. `unwritten`: see `RetentionLimits`. `dated_in_tier`: see `Catalog.dated_until`."""
+        self._dated_in_tier = dated_in_tier
+        self._waiting: dict[Log, WaitingTombstones] = {}
         self._settings = settings
         self._clock = runtime.clock
         self._in_thread = runtime.in_thread
@@ -210,6 +216,7 @@ class Cleaner:
             await sleep(min(left, _LONGEST_PAUSE))
 
     async def _filthiest(self) -> Due | None:
+        self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
         found = [one async for log in in_turns(self._logs()) if not log.closed and (one := self._due(log)) is not None]
         return max(found, key=lambda one: (one.overdue, one.ratio), default=None)
 
@@ -220,7 +227,9 @@ class Cleaner:
         if self._set_aside.get((log.topic_id, log.partition), now) > now:
             return None
         stable_offset = log.last_stable_offset(self._high_watermark_of(log))
-        return due(log, stable_offset, self._clock.wall_ms(), self._unwritten(log))
+        waiting, now_ms = self._waiting.get(log), self._clock.wall_ms()
+        for_tombstones = waiting is not None and waiting.are_due(self._dated_in_tier(log), now_ms)
+        return due(log, stable_offset, now_ms, self._unwritten(log), for_tombstones=for_tombstones)
 
     async def clean(self, work: Due) -> bool:
         """One run over one log. False: it did not succeed, which the log says; it is tried again later."""
@@ -234,7 +243,10 @@ class Cleaner:
                 if not await self._compact(log, run, rules, unfinished):
                     return False  # or a later tombstone would go before the records that it is about
             log.index.note_compacted(until)
-            if rules.dated_until:
+            if log.config.remote_storage_enable:
+                self._waiting[log] = rules.tally.waiting
+            else:
+                self._waiting.pop(log, None)
                 log.index.note_tombstones(rules.tally)
         except (CutError, ValueError):
             return False  # the log was cut or closed meanwhile
@@ -287,11 +299,12 @@ class Cleaner:
             now_ms=self._clock.wall_ms(),
             delete_retention_ms=log.config.delete_retention_ms,
             dated_from=until,
-            dated_until=0 if log.config.remote_storage_enable else until,
+            dated_until=min(self._dated_in_tier(log), until) if log.config.remote_storage_enable else until,
             last_of_producers=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,
             awaited_from=awaited_from(log),
+            keeps_markers=log.config.remote_storage_enable,
         )
 
     async def _compact(self, log: Log, run: Sequence[Segment], rules: Rules, unfinished: set[int]) -> bool:

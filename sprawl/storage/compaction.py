@@ -6,7 +6,7 @@ all batches of the log, in order. Out: the bytes that take their place. Pure.
 - A record goes if a newer one has its key, or if it has no key.
 - A tombstone (no value) stays until its batch's delete horizon, `delete.retention.ms` after it was first compacted, so
   that a consumer that reads along sees the deletion. The batch carries the horizon (attribute bit 6, in place of the
-  base timestamp: KIP-534). Where older records of its key may be left, as in the cloud tier, it stays.
+  base timestamp: KIP-534). Where older records of its key may be left (`tiers/compacting.py`), it stays.
 - Offsets stay. A batch with records left keeps its range of offsets. Whole batches that go leave an empty batch over
   all of their offsets. So a compacted log has no gaps, a missing batch is still known from a compacted one, and the
   rest of storage needs no rule for compaction. (Kafka leaves gaps. Its clients know empty batches, since Kafka keeps
@@ -115,6 +115,16 @@ class Rules:
     awaited_from: int = INT64_MAX
     """Tombstones from this offset on stay, because a group that the topic waits for has not read them."""
     tally: TombstoneTally = field(default_factory=TombstoneTally)
+    keeps_markers: bool = False
+    """True on the disk of a tiered log: a new replica needs the ends of the transactions that the tier has."""
+
+    def note_waiting(self, header: BatchHeader) -> None:
+        """Notes a batch whose tombstones stay."""
+        waiting, horizon = self.tally.waiting, self.horizon_of(header) or self.new_horizon
+        if header.last_offset >= self.dated_until:
+            waiting.first_undated = min(waiting.first_undated, header.last_offset)
+        elif horizon >= self.now_ms and not self.newest.left_some:
+            waiting.last_horizon_ms = max(waiting.last_horizon_ms or 0, horizon)
 
     def may_expire(self, header: BatchHeader) -> bool:
         """Returns True if the batch's tombstones, or its marker, get a delete horizon and go when it is past."""
@@ -190,7 +200,7 @@ class Compactor:
         rules = self._rules
         has_batches = header.producer_id in self._unfinished
         self._unfinished.discard(header.producer_id)
-        if has_batches or header.producer_id < 0 or not rules.may_expire(header):
+        if has_batches or rules.keeps_markers or header.producer_id < 0 or not rules.may_expire(header):
             return batch
         horizon = rules.horizon_of(header)
         if horizon is None:
@@ -272,6 +282,8 @@ class Compactor:
             first = first if count else times[0]
             count += len(kept)
             newest = max(newest, max(times))
+        if has_tombstones:
+            rules.note_waiting(header)
         if horizon is None and has_tombstones and may_go:
             horizon = rules.new_horizon
         elif count == header.record_count and horizon == noted:

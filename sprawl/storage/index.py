@@ -326,6 +326,11 @@ class LogIndex:
     def note_compacted(self, until: int) -> None:
         self._store.write([(self._id + b"d", _LONG.pack(until))])
 
+    def forget_compacted(self, offset: int) -> None:
+        """Lets compaction begin at `offset` again, because records from there on may come from another replica."""
+        if self.compacted_until() > offset:
+            self.note_compacted(offset)
+
     def tombstones(self) -> list[TombstoneSpan]:
         return [TombstoneSpan(*span) for span in _TOMBSTONES.iter_unpack(self._store.get(self._id + b"e") or b"")]
 

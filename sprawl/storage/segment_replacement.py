@@ -121,6 +121,8 @@ class SegmentReplacement:
         base = run[0].base_offset
         self._move_checkpoint_to(run[-1].next_offset)
         self._index.forget_places(base)
+        if heals:
+            self._index.forget_compacted(base)
         self._index.forget_aborted(self._aborted.keep_only(base, new.segment.next_offset, new.markers))
         self._index.swapping(base, new.facts)
         await self._index.flush()

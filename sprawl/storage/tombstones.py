@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from functools import reduce
+from math import inf
 from typing import Final
 
 from sprawl.contract.unread import TombstoneSpan
@@ -11,10 +13,25 @@ from sprawl.contract.unread import TombstoneSpan
 _MOST_SPANS: Final = 32
 
 
+@dataclass(slots=True)
+class WaitingTombstones:
+    """The tombstones that one run has kept in a tiered log. They need further runs, on the disks and in the tier.
+
+    These runs cannot wait for `min.cleanable.dirty.ratio`: the kept tombstones would delay each run more."""
+
+    first_undated: float = inf
+    """Last offset of the first batch whose tombstones have no delete horizon yet."""
+    last_horizon_ms: int | None = None
+
+    def are_due(self, dated_until: int, now_ms: int) -> bool:
+        return self.first_undated < dated_until or (self.last_horizon_ms is not None and self.last_horizon_ms < now_ms)
+
+
 class TombstoneTally:
     """Collects the tombstones of one run of compaction, in the order of their offsets."""
 
     def __init__(self) -> None:
+        self.waiting = WaitingTombstones()
         self._kept: list[TombstoneSpan] = []
         self._removed: list[TombstoneSpan] = []
 

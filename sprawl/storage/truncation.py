@@ -244,6 +244,7 @@ class Truncation:
         # First, because the node may be killed between two changes. The next start forgets everything behind it.
         self._index.checkpoint(checkpoint, place.producers.dump(), aborted)
         self._index.forget_behind(segment, place.offset)
+        self._index.forget_compacted(place.offset)
         if not self._index.broken:
             self._index.confirm(checkpoint)
 

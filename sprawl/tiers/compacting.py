@@ -12,9 +12,10 @@ A segment is replaced once its successor is complete in the bucket. A failure be
 
 A tombstone may go only when no reader can find an older record of its key. But each replica compacts its disk in its
 own time: a consumer may read there a record that the tier has removed, and a damaged segment may be uploaded again from
-there. So `delete.retention.ms` begins for a tombstone with the first run after all disks have dropped it. That run
-learns again the keys that were on a disk in the last run, and so removes records that may have come back. The same
-holds for the markers of transactions, and the records of aborted ones.
+there. So `delete.retention.ms` begins for a tombstone with the first run after all disks have compacted or dropped it
+(`compacted_replicas.py`). That run learns the keys of these tombstones again, and so removes records that may have come
+back. The same holds for the markers of transactions, and the records of aborted ones. Only after that run does the
+tombstone's time begin on the disks.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from sprawl.storage.large_batches import cost_of
 from sprawl.storage.log import Log
 from sprawl.storage.log_retention import awaited_from
 from sprawl.storage.segment import size_at
-from sprawl.storage.tombstones import TombstoneTally
+from sprawl.storage.tombstones import TombstoneTally, WaitingTombstones
 from sprawl.storage.transactions import AbortedBatches
 from sprawl.storage.walking import Pace
 from sprawl.tiers.catalog import Catalog, Entry
@@ -66,7 +67,7 @@ class _CompactionRun:
     key: TopicIdPartition
     leader_epoch: int
     start: int
-    """Keys are learnt from here on: the records were never compacted, or were still on a disk in the last run."""
+    """Keys are learnt from here on: the records were never compacted, or not on all disks by the last run."""
     until: int
     dated_from: int
     dated_until: int
@@ -105,8 +106,11 @@ class TierCompaction:
         uploads: Uploads,
         runtime: Runtime,
         unwritten: Callable[[Log], int | None],
+        compacted_on_disks: Callable[[Partition], int],
     ) -> None:
         """`unwritten`: see `RetentionLimits`."""
+        self._compacted_on_disks = compacted_on_disks
+        self._waiting: dict[TopicIdPartition, WaitingTombstones] = {}
         self._unwritten = unwritten
         self._settings = settings
         self._store = store
@@ -129,11 +133,14 @@ class TierCompaction:
         if config.remote_log_copy_disable or self._look_again.get(key, 0.0) > now:
             return False
         self._look_again[key] = now + self._settings().backoff
-        until = dirty_until(partition, catalog, self._runtime.clock.wall_ms(), self._unwritten(partition.log))
+        now_ms, on_disks = self._runtime.clock.wall_ms(), self._compacted_on_disks(partition)
+        until = dirty_until(partition, catalog, now_ms, self._unwritten(partition.log))
         if until is None:
-            return False
+            if key not in self._waiting or not self._waiting[key].are_due(on_disks, now_ms):
+                return False
+            until = catalog.compacted_until
         dated_from = catalog.dated_until
-        dated_until = max(min(partition.replica.lowest_local_start, until), dated_from)
+        dated_until = max(min(on_disks, until), dated_from)
         start = dated_from if dated_until > dated_from else catalog.compacted_until
         self._run = _CompactionRun(
             key, partition.leader_epoch, start, until, dated_from, dated_until, now, KeyMap(self._settings().most_keys)
@@ -147,6 +154,7 @@ class TierCompaction:
     def keep(self, led: Container[TopicIdPartition]) -> None:
         """Forgets partitions that were deleted, or that other nodes lead now."""
         self._look_again = {key: time for key, time in self._look_again.items() if key in led}
+        self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
         """Returns None until the run has ended. Raises as `Uploads.publish`."""
@@ -159,6 +167,8 @@ class TierCompaction:
         try:
             if entry is not None and entry.segment.base_offset < run.until:
                 await (self._learn(run, entry) if run.learning else self._rewrite(run, catalog, entry, partition))
+                if run.newest.left_some and not run.learning:  # the disks must keep later tombstones, too
+                    run.dated_until = min(run.dated_until, entry.segment.base_offset)
                 return None
         except BaseException as problem:
             self._run = None
@@ -170,6 +180,7 @@ class TierCompaction:
             run.learning, run.at = False, 0
             return None
         self._run = None
+        self._waiting[run.key] = WaitingTombstones() if run.newest.left_some else run.tally.waiting
         if not partition.log.closed:
             partition.log.index.note_tombstones(run.tally)
         log.info("%s: compacted the tier up to offset %d", partition, run.until)

@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import Final
 from uuid import UUID
 
+from sprawl.calls.node_calls import NodeCalls
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.config.identity import Identity
@@ -33,6 +34,7 @@ from sprawl.objects.probe import MARKER, probe
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.urls import BadUrl
 from sprawl.partitions.manager import PartitionManager
+from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica_reader import ReplicaReader
 from sprawl.runtime import Runtime
 from sprawl.storage.cleaner import CleanerSettings
@@ -46,6 +48,7 @@ from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.cache import ChunkCache
 from sprawl.tiers.catalog import SegmentState
 from sprawl.tiers.catalogs import Catalogs
+from sprawl.tiers.compacted_replicas import CompactedReplicas
 from sprawl.tiers.compacting import TierCompaction
 from sprawl.tiers.condensing import Condensing
 from sprawl.tiers.counters import TierCounters
@@ -58,6 +61,7 @@ from sprawl.tiers.journal_catalog import JournalCatalog
 from sprawl.tiers.owned_partitions import OwnedPartitions
 from sprawl.tiers.paging import pages_are_on, turn_pages_on
 from sprawl.tiers.reading import Readers, ReadTimeouts, TieredRecords
+from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.rehearsal import RestoreRehearsals
 from sprawl.tiers.scrubber import TierScrubber
 from sprawl.tiers.second_region import SecondRegion
@@ -66,6 +70,8 @@ from sprawl.tiers.segments import LOG, TierSegment, object_name
 from sprawl.tiers.topic import TierTopic
 from sprawl.tiers.trash_keeper import TrashKeeper
 from sprawl.tiers.uploads import Uploads
+from sprawl.wire.client import ClientError
+from sprawl_protocol.errors import ApiError, ErrorCode
 
 log = logging.getLogger(__name__)
 
@@ -113,6 +119,7 @@ class TierService:
         note_event: NoteEvent,
         surely_leading: Callable[[], bool],
         unwritten: Callable[[Log], int | None],
+        calls: NodeCalls,
     ) -> None:
         """`records` gives the leaders of the tier's topic access to it, once partitions are open.
 
@@ -150,6 +157,7 @@ class TierService:
         self.note_event = note_event
         self._surely_leading = surely_leading
         self._unwritten = unwritten
+        self.compacted_replicas = CompactedReplicas(calls, lambda: quorum.image, partitions)
         self.damages = DamagedSegments()
         self._elsewhere = ReplicaReader(identity.node_id, dependencies.peers, lambda: quorum.image)
         self.diskless: DisklessPartitions | None = None
@@ -276,6 +284,25 @@ class TierService:
     def cached_bytes(self) -> int:
         return 0 if self._cache is None else self._cache.disk_bytes
 
+    async def note_trim(self, partition: Partition) -> None:
+        """Returns once each later leader knows that the trimmed records skip the trash.
+
+        Raises `ApiError`, `TimeoutError`."""
+        key, offset = (partition.topic_id, partition.index), partition.trimmed_until
+        tail = self.catalogs[key].tail
+        if offset <= tail.log_start or not (partition.config.remote_storage_enable or tail.log_start < tail.tiered):
+            return
+        partition.replica.refuse_unless_leading()
+        node_id, epoch = self._identity.node_id, partition.leader_epoch
+        try:
+            refusal = await self._topic.write(
+                TierRecord.now(self._runtime, node_id, RecordKind.START, key, epoch, offset=offset)
+            )
+        except (ApiError, ClientError) as problem:
+            raise ApiError(ErrorCode.REQUEST_TIMED_OUT, f"{partition}: trim not noted in the tier: {problem}") from None
+        if refusal is not None:
+            raise ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, f"{partition}: {refusal}")
+
     async def forget_cached(self, topic_id: UUID) -> None:
         if self._cache is not None:
             await self._cache.drop_topic(topic_id)
@@ -307,6 +334,7 @@ class TierService:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._topic.run())
             tasks.create_task(self._ages.run())
+            tasks.create_task(self.compacted_replicas.run(lambda: self._present().log_cleaner_backoff_ms / 1000))
             tasks.create_task(self._rehearsals.run())
             tasks.create_task(self._condensing().run())
             size, look_ms = self._config.sprawl_tier_page_segments, self._config.remote_log_manager_task_interval_ms
@@ -451,7 +479,12 @@ class TierService:
             uploads,
             repair,
             TierCompaction(
-                lambda: CleanerSettings.of(self._present()), bucket.store, uploads, self._runtime, self._unwritten
+                lambda: CleanerSettings.of(self._present()),
+                bucket.store,
+                uploads,
+                self._runtime,
+                self._unwritten,
+                self.compacted_replicas.until,
             ),
             asyncio.Semaphore(config.sprawl_tier_uploads_max),
             config.log_retention_check_interval_ms / 1000,
