@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import logging
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence, Set
+from collections.abc import Callable, Container, Mapping, Sequence, Set
 from contextlib import suppress
+from dataclasses import replace
 from typing import Final
 
 from sprawl.calls.node_calls import NodeCalls
@@ -70,6 +71,7 @@ class GroupHealth:
         self._clock = clock
         self._losses = GroupLosses(coordinator, image, events)
         self._judges: dict[str, GroupJudge] = {}
+        self._last_facts: dict[str, GroupFacts] = {}
         self.verdicts: Sequence[Verdict] = ()
         self.wanted_keys: Set[tuple[str, int]] = frozenset()
         coordinator.activity.watch(clock.monotonic, journal)
@@ -97,9 +99,15 @@ class GroupHealth:
         )
 
     async def judge(
-        self, groups: Sequence[str], lags: Sequence[PartitionLag], unknown: Mapping[str, Set[tuple[str, int]]]
+        self,
+        groups: Sequence[str],
+        lags: Sequence[PartitionLag],
+        unknown: Mapping[str, Set[tuple[str, int]]],
+        resting: Container[str],
     ) -> None:
-        """Takes one measurement of all groups. Leaves out the groups of tables, which have an alert of their own."""
+        """Takes one measurement of all groups. Leaves out the groups of tables, which have an alert of their own.
+
+        The `resting` groups were not measured, and keep their verdicts unless something has happened to them."""
         by_group: defaultdict[str, dict[str, list[PartitionLag]]] = defaultdict(dict)
         async for lag in in_turns(lags):
             by_group[lag.group].setdefault(lag.topic, []).append(lag)
@@ -116,9 +124,16 @@ class GroupHealth:
         committers = self._coordinator.activity.take_committers()
         facts: dict[str, GroupFacts] = {}
         verdicts: list[Verdict] = []
+        unchanged: set[str] = set()
         wanted_keys: set[tuple[str, int]] = set()
         async for name, judge in in_turns(self._judges.items(), _GROUPS_PER_TURN):
             with suppress(ApiError):  # moved away, or deleted, meanwhile
+                if name in resting and (last := self._last_facts.get(name)) is not None:
+                    if name not in events and last.pause == self._coordinator.shard_of(name).pauses.of(name):
+                        facts[name] = replace(last, wall_ms=self._clock.agreed_ms())
+                        unchanged.add(name)
+                        continue
+                    by_group[name] = {topic: list(parts) for topic, parts in last.partitions.items()}
                 facts[name] = self._facts(
                     name, by_group[name], unknown.get(name, set()), events.get(name, ()), committers.get(name, ())
                 )
@@ -126,8 +141,12 @@ class GroupHealth:
                 verdicts += judgement.verdicts
                 wanted_keys.update(judgement.wanted_keys)
                 self._losses.report(name, judgement.losses)
+        verdicts += (verdict for verdict in self.verdicts if verdict.group in unchanged)
+        places = {name: place for place, name in enumerate(self._judges)}
+        verdicts.sort(key=lambda verdict: places[verdict.group])
+        self._last_facts = facts
         self.verdicts, self.wanted_keys = verdicts, wanted_keys
-        await self._losses.report_vanished(facts)
+        await self._losses.report_vanished(facts, resting)
         await self._store_histories()
 
     def member_changes(self, group: str) -> list[GroupMemberChange]:

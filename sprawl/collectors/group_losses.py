@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Final
@@ -44,11 +44,11 @@ class GroupLosses:
             kind = _EVENTS.get(reason, UNREAD_DELETED)
             self._events.note(kind, f"group {group}", reason.sentence(alike), offsets=offsets)
 
-    async def report_vanished(self, present: Mapping[str, GroupFacts]) -> None:
+    async def report_vanished(self, present: Mapping[str, GroupFacts], resting: Container[str]) -> None:
         """Reports the unread records of the former look whose topic or offset is gone."""
         async for group, facts in in_turns(self._former.items()):
             with suppress(ApiError):  # the next coordinator has the offsets
-                if losses := list(self._vanished(group, facts)):
+                if group not in resting and (losses := list(self._vanished(group, facts))):
                     self.report(group, losses)
                     self._remember(group, [loss for loss in losses if loss.reason is LossReason.EXPIRED])
         self._former = present

@@ -10,6 +10,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
+from itertools import chain
 from typing import Final
 
 from sprawl.collectors.unread_records import UnreadPart, UnreadRecords
@@ -38,8 +39,8 @@ class GroupLagMetrics:
         self._unread = unread
         self._wall_ms = wall_ms
         self._measured_at = 0.0
-        self._were_behind: set[tuple[str, str, int]] = set()
-        """Group, topic and partition. The leader is asked once more, because the group may have jumped to the end."""
+        self._were_behind: dict[str, set[PartitionKey]] = {}
+        """By group. The leader is asked once more, because the group may have jumped to the end."""
         self._timelines: dict[PartitionKey, Timeline] = {}
         self.members: Sequence[tuple[str, int]] = []
         """All groups, each with the number of its members."""
@@ -48,7 +49,10 @@ class GroupLagMetrics:
         self._committing: set[str] = set()
         """Groups that have committed an offset of any partition."""
         self.lags: list[PartitionLag] = []
-        """Result of the last measurement."""
+        """Result of the last measurement, without the resting groups."""
+        self.resting: Set[str] = frozenset()
+        self._by_group: dict[str, list[PartitionLag]] = {}
+        """The last lags of all groups."""
         self.unknown: Mapping[str, Set[PartitionKey]] = {}
         """Partitions that did not answer the last measurement, by group."""
         by_partition = ("consumergroup", "topic", "partition")
@@ -75,11 +79,17 @@ class GroupLagMetrics:
             lambda: [((group,), members) for group, members in self.members],
         )
 
+    @property
+    def count(self) -> int:
+        """Returns the number of lags, with those of resting groups."""
+        return sum(map(len, self._by_group.values()))
+
     async def measure(self) -> list[PartitionLag]:
         """Measures the lag of all groups coordinated by this node."""
-        found = await self._consumer_lag.measure()
+        found = await self._consumer_lag.measure_changes()
+        resting = self.resting = found.resting
         self._measured_at = found.at
-        asked = {each.key for each in found.reads}.union(*found.unknown.values())
+        asked = set(found.ends).union(*found.unknown.values())
         for key in self._timelines.keys() - asked:
             del self._timelines[key]
         async for key, end in in_turns(found.ends.items()):
@@ -91,30 +101,36 @@ class GroupLagMetrics:
             (each.group, each.key): self._ends_before.get((each.group, each.key), found.ends[each.key])
             async for each in in_turns(found.reads)
             if not each.begun
-        }
+        } | {place: end for place, end in self._ends_before.items() if place[0] in resting}
         self._committing = {each.group async for each in in_turns(found.reads) if each.begun}
         lags = [self._lag(read, found) async for read in in_turns(found.reads)]
-        self.lags = await self._with_unread(lags, found.at)
+        self.lags = await self._with_unread(lags, found.at, resting)
+        by_group = {group: self._by_group.get(group, []) if group in resting else [] for group, _ in found.members}
+        async for lag in in_turns(self.lags):
+            by_group[lag.group].append(lag)
+        self._by_group = by_group
         return self.lags
 
-    async def _with_unread(self, lags: list[PartitionLag], now: float) -> list[PartitionLag]:
+    async def _with_unread(self, lags: list[PartitionLag], now: float, resting: Set[str]) -> list[PartitionLag]:
         """Adds the facts of leaders where a group is behind, or where the age of its next record is unknown."""
         parts: dict[int, UnreadPart] = {}
         ends: dict[UnreadPart, int] = {}
         with_members = {group for group, members in self.members if members}
         urgent: set[UnreadPart] = set()
-        were_behind, self._were_behind = self._were_behind, set()
+        were_behind = self._were_behind
+        self._were_behind = {group: keys for group, keys in were_behind.items() if group in resting}
+        keeps_others = bool(self._were_behind)
         async for place, lag in in_turns(enumerate(lags)):
-            name = lag.group, lag.topic, lag.partition
+            key = lag.topic, lag.partition
             if self._is_doubted(lag):
-                self._were_behind.add(name)
-            elif name not in were_behind:
+                self._were_behind.setdefault(lag.group, set()).add(key)
+            elif key not in were_behind.get(lag.group, ()):
                 continue
             part = parts[place] = UnreadPart(lag.topic, lag.partition, max(lag.committed or 0, lag.start))
             ends[part] = lag.end
             if lag.group in with_members:
                 urgent.add(part)
-        facts = await self._unread.facts(ends, now, urgent)
+        facts = await self._unread.facts(ends, now, urgent, keeps_others=keeps_others)
         async for place, part in in_turns(parts.items()):
             if part in facts:
                 lags[place] = self._corrected(lags[place], facts[part], now)
@@ -169,7 +185,7 @@ class GroupLagMetrics:
         """Leaves out what is unknown."""
 
         def rows() -> Iterator[tuple[tuple[str, ...], float]]:
-            for lag in self.lags:
+            for lag in chain(*self._by_group.values()):
                 value = of(lag)
                 if value is not None:
                     yield (lag.group, lag.topic, str(lag.partition)), value
@@ -179,7 +195,7 @@ class GroupLagMetrics:
     def _sums(self) -> Rows:
         """Leaves out topics with a partition whose lag is unknown, because the sum would look like progress."""
         sums: dict[tuple[str, ...], int] = defaultdict(int)
-        for lag in self.lags:
+        for lag in chain(*self._by_group.values()):
             sums[(lag.group, lag.topic)] += lag.records
         for group, partitions in self.unknown.items():
             for topic, _ in partitions:

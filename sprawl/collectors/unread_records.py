@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import defaultdict
+from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, replace
 from heapq import nsmallest
@@ -43,6 +43,7 @@ _SAMPLE_SECONDS: Final = 120.0
 _NEW_SECONDS: Final = 600.0
 """Age that an answer has in the line before the first question."""
 _URGENCY: Final = 100
+_MOST_PUT_ASIDE: Final = 100_000
 
 
 class UnreadPart(NamedTuple):
@@ -73,17 +74,29 @@ class UnreadRecords:
         self._image = image
         self._calls = calls
         self._answers: dict[UnreadPart, _UnreadAnswer] = {}
+        self._put_aside = OrderedDict[UnreadPart, _UnreadAnswer]()
         self._keys: dict[tuple[str, int], tuple[float, KeySample]] = {}
         self.wanted_keys: Container[tuple[str, int]] = ()
         """Partitions whose keys are to be sampled."""
 
     async def facts(
-        self, ends: Mapping[UnreadPart, int], now: float, urgent: Container[UnreadPart] = ()
+        self,
+        ends: Mapping[UnreadPart, int],
+        now: float,
+        urgent: Container[UnreadPart] = (),
+        *,
+        keeps_others: bool = False,
     ) -> dict[UnreadPart, UnreadFacts]:
         """Takes the log end for each part. Leaves out parts about which no leader has answered yet.
 
-        The `urgent` parts are those of groups with members. Abandoned groups must not keep them waiting."""
-        self._answers = {part: self._answers.get(part) or _UnreadAnswer() async for part in in_turns(ends)}
+        The `urgent` parts are those of groups with members. Abandoned groups must not keep them waiting.
+        `keeps_others`: the answers about other parts will be needed again."""
+        self._put_aside.update(self._answers)
+        self._answers = {part: self._put_aside.pop(part, _UnreadAnswer()) async for part in in_turns(ends)}
+        if not keeps_others:
+            self._put_aside.clear()
+        while len(self._put_aside) > _MOST_PUT_ASIDE:
+            self._put_aside.popitem(last=False)
         self._keys = {key: sample for key, sample in self._keys.items() if key in self.wanted_keys}
         questions = self._questions(ends, now, urgent)
         await asyncio.gather(*(self._ask_leader(node, some, now) for node, some in questions.items()))

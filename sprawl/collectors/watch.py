@@ -257,18 +257,19 @@ class Watch:
 
     async def _measure_groups(self) -> None:
         """Leaves out every second look on a large node, so that groups take less than a twentieth of its core."""
-        is_large = len(self.lag.lags) + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
+        is_large = self.lag.count + _LAGS_PER_GROUP * len(self.lag.members) > _MANY_LAGS
         self._rests = is_large and not self._rests
         if self._rests:
             return
         lags = await self.lag.measure()
-        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown)
+        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
         self._unread.wanted_keys = self.health.wanted_keys
         self.services.diagnosis.verdicts = self.health.verdicts
         self.services.monitoring.history.note_lags(
             self._runtime.clock.wall_ms(),
             ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
+            self.lag.resting,
         )
 
     def _report(self, changes: Sequence[AlertState]) -> None:

@@ -16,7 +16,7 @@ import asyncio
 import contextlib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence, Set
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Final, Protocol
 from uuid import UUID
 
@@ -26,6 +26,7 @@ from sprawl.client.topic_client import EARLIEST, LATEST, Leader, offsets_of
 from sprawl.contract.fields import with_fields
 from sprawl.groups.coordinator import GroupCoordinator, GroupListing
 from sprawl.groups.offsets import GroupOffsets
+from sprawl.groups.resting import OFFSETS_PER_LOOK, RestingGroups, TopicEnds
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.internal_topics.common_topic import NodeLane, TopicDependencies
@@ -80,6 +81,8 @@ class LagMeasurement:
     """Partitions whose leader did not answer, by group."""
     starts: Mapping[PartitionKey, int] = field(default_factory=dict)
     """Log starts of the partitions in which a group has lag."""
+    resting: Set[str] = frozenset()
+    """Groups that only `members` has: their last measurement still counts (`resting.py`)."""
 
 
 class FinishedRecords:
@@ -127,8 +130,29 @@ class ConsumerLag:
         self._now = now
         self._latest: LagMeasurement | None = None
         self._finished = FinishedRecords()
+        self._resting = RestingGroups()
 
-    async def measure(self) -> LagMeasurement:
+    async def measure_changes(self) -> LagMeasurement:
+        """Lets unused groups rest. For one caller, who keeps the earlier measurements."""
+        unused: dict[str, GroupOffsets] = {}
+        async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
+            with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
+                if not group.members and (offsets := await self._coordinator.offsets(group.group_id, stable=False)):
+                    unused[group.group_id] = offsets
+        if sum(map(len, unused.values())) <= OFFSETS_PER_LOOK:
+            self._resting = RestingGroups()
+            return await self.measure()
+        known = self._cluster.image.topics
+        names = {name: None for offsets in unused.values() for name in offsets.topics() if name in known}
+        keys = {name: [(name, index) for index in range(len(known[name].partitions))] for name in names}
+        ends = await self.ends(key for of_topic in keys.values() for key in of_topic)
+        topics = {name: TopicEnds(known[name].id, tuple(map(ends.get, keys[name]))) for name in names}
+        measured = await self.measure(self._resting.choose(unused, topics, self._now()))
+        behind = {read.group async for read in in_turns(measured.reads) if read.offset != measured.ends[read.key]}
+        self._resting.note_measured(behind.union(measured.unknown))
+        return replace(measured, ends={**ends, **measured.ends})
+
+    async def measure(self, resting: Set[str] = frozenset()) -> LagMeasurement:
         """Reads all groups coordinated by this node, and the log ends of their partitions."""
         members: list[tuple[str, int]] = []
         share_groups: list[str] = []
@@ -137,6 +161,8 @@ class ConsumerLag:
         async for group in in_turns(self._coordinator.each_group()[0], _GROUPS_PER_TURN):
             with contextlib.suppress(ApiError):  # moved away, or deleted, meanwhile
                 members.append((group.group_id, group.members))
+                if group.group_id in resting:
+                    continue
                 if group.group_type == ShareGroup.group_type:
                     share_groups.append(group.group_id)
                     continue
@@ -177,7 +203,7 @@ class ConsumerLag:
             elif read.topic in topics:  # offsets of a deleted topic are about to be deleted, too
                 unknown[read.group].add(read.key)
         known = await self._finished.skipped(known, ends)
-        self._latest = LagMeasurement(self._now(), members, known, ends, unknown, starts)
+        self._latest = LagMeasurement(self._now(), members, known, ends, unknown, starts, resting)
         return self._latest
 
     async def _share_progress(self, group_id: str) -> list[tuple[PartitionKey, StoredProgress | ApiError]]:
@@ -213,15 +239,15 @@ class ConsumerLag:
 
     async def lags(self, age: float) -> dict[tuple[UUID, int], int]:
         """Returns the largest lag of any group that has begun, by topic id and partition. Reuses a measurement younger
-        than `age` seconds."""
+        than `age` seconds. Leaves out resting groups."""
         latest = self._latest
         if latest is None or self._now() - latest.at >= age:
-            latest = await self.measure()
+            latest = await self.measure(self._resting.quiet)
         topics = self._cluster.image.topics
         lags: dict[tuple[UUID, int], int] = {}
         async for read in in_turns(latest.reads):
             topic = topics.get(read.topic)
-            if topic is not None and read.begun:
+            if topic is not None and read.begun and read.group not in self._resting.quiet:
                 key = topic.id, read.partition
                 lags[key] = max(lags.get(key, 0), read.lag(latest.ends[read.key], latest.starts.get(read.key, 0)))
         return lags

@@ -192,6 +192,9 @@ class GroupCoordinatorShard:
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         return self._shard.snapshot()
 
+    def restorable_state(self) -> tuple[object, ...]:
+        return self._shard.restorable_state()
+
     def end(self, error: ApiError) -> None:
         """Leaves groups as they are where no request waits, because there may be thousands."""
         self._ended = True

@@ -42,6 +42,16 @@ class CommittedOffset:
     """Id of the topic at the time of the commit. A new topic of the same name starts without offsets."""
     origin: OffsetOrigin = field(default=OffsetOrigin.CLIENT, compare=False)
 
+    def repeats(self, former: CommittedOffset) -> bool:
+        """Returns True if only the times differ."""
+        return (
+            self.offset == former.offset
+            and self.leader_epoch == former.leader_epoch
+            and self.metadata == former.metadata
+            and self.topic_id == former.topic_id
+            and self.origin is former.origin
+        )
+
     def is_of(self, topic_id: UUID) -> bool:
         """Returns False if the offset was committed for another topic of the same name."""
         return UNKNOWN_TOPIC_ID in (topic_id, self.topic_id) or topic_id == self.topic_id
@@ -55,11 +65,15 @@ class TopicNamePartition(Struct, frozen=True, gc=False):
 class GroupOffsets:
     """The committed offsets of one group."""
 
-    __slots__ = ("_count", "_topics")
+    __slots__ = ("_count", "_topics", "last_commit", "last_move")
 
     def __init__(self) -> None:
         self._topics: dict[str, dict[int, CommittedOffset]] = {}
         self._count = 0
+        self.last_commit: object = None
+        """Is another object after each change."""
+        self.last_move: object = None
+        """Is another object after each change but a repetition of the same commit."""
 
     def __len__(self) -> int:
         return self._count
@@ -88,7 +102,11 @@ class GroupOffsets:
 
     def put(self, topic: str, partition: int, committed: CommittedOffset) -> None:
         of_topic = self._topics.setdefault(topic, {})
-        self._count += partition not in of_topic
+        former = of_topic.get(partition)
+        self._count += former is None
+        self.last_commit = object()
+        if former is None or not committed.repeats(former):
+            self.last_move = self.last_commit
         of_topic[partition] = committed
 
     def remove(self, topic: str, partition: int) -> None:
@@ -97,6 +115,7 @@ class GroupOffsets:
             return
         del of_topic[partition]
         self._count -= 1
+        self.last_commit = self.last_move = object()
         if not of_topic:
             del self._topics[topic]
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Final
 from uuid import UUID
 
@@ -78,19 +79,20 @@ class GroupService:
     async def _forget(self, deleted: Mapping[UUID, str]) -> None:
         await self.coordinator.forget_topics({name: topic_id for topic_id, name in deleted.items()})
 
-    def records(self) -> Iterator[tuple[int, int, list[tuple[bytes, bytes]]]]:
-        """Yields partition, leader epoch and live records of each `__consumer_offsets` partition led by this node.
-
-        Leaves out saved offsets, histories and pauses: a restored cluster has nothing to undo, and new consumers.
-        """
+    def records(self) -> Iterator[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]:
+        """Implements `GroupRecords` for the backup."""
         for led, shard in self.topic.led.loaded():
-            snapshot_records = (record for chunk in shard.snapshot() for record in chunk)
-            live = [
-                (key, value)
-                for key, value in snapshot_records
-                if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
-            ]
-            yield led.partition, led.epoch, live
+            yield led.partition, led.epoch, shard.restorable_state(), partial(_live_records, shard)
+
+
+def _live_records(shard: GroupCoordinatorShard) -> list[tuple[bytes, bytes]]:
+    """Leaves out saved offsets, histories and pauses: a restored cluster has nothing to undo, and new consumers."""
+    return [
+        (key, value)
+        for chunk in shard.snapshot()
+        for key, value in chunk
+        if value is not None and StoredRecord.version_of(key) not in (SAVED_OFFSET_KEY, HISTORY_KEY, PAUSE_KEY)
+    ]
 
 
 def expiry_of_offsets(settings: GroupSettings) -> Sweep[GroupCoordinatorShard]:

@@ -506,6 +506,11 @@ class Shard:
         """
         return in_chunks(self._parts())
 
+    def restorable_state(self) -> tuple[object, ...]:
+        """Returns the same objects while a restore would give the same groups. It sets the times of commits anew."""
+        classic = (group.stored if isinstance(group, ClassicGroup) else None for group in self.groups.values())
+        return *classic, *(offsets.last_move for offsets in self._offsets.values())
+
     def _parts(self) -> Iterator[Sequence[KeyValue]]:
         for group_id in tuple({**self.groups, **self._offsets, **self._saved, **self.pauses}):
             group = self.groups.get(group_id)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_right
 from collections import OrderedDict, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Final
@@ -105,11 +105,16 @@ class NodeHistory:
         self._total.add(at, self._sums)
 
     def note_lags(
-        self, at: float, lags: Iterable[tuple[str, str, int, int, float | None]], unknown: Mapping[str, int]
+        self,
+        at: float,
+        lags: Iterable[tuple[str, str, int, int, float | None]],
+        unknown: Mapping[str, int],
+        resting: Container[str] = (),
     ) -> None:
         """Takes group, topic, partition, records and seconds, and the number of partitions without an answer by group.
 
-        The history leaves a gap where a part is unknown, because a smaller sum would look like progress.
+        The history leaves a gap where a part is unknown, because a smaller sum would look like progress. The
+        `resting` groups keep their last lags.
         """
         records: defaultdict[str, int] = defaultdict(int)
         seconds: defaultdict[str, dict[tuple[str, int], float]] = defaultdict(dict)
@@ -120,8 +125,10 @@ class NodeHistory:
                 ageless.add(group)
             else:
                 seconds[group][topic, partition] = age
-        self.lag_seconds = {group: seconds[group] for group in records}
-        self.lags = {}
+        self.lag_seconds = {group: ages for group, ages in self.lag_seconds.items() if group in resting} | {
+            group: seconds[group] for group in records
+        }
+        self.lags = {group: lag for group, lag in self.lags.items() if group in resting}
         for group, behind in records.items():
             oldest = max(seconds[group].values(), default=0.0)
             known = None if group in ageless and not oldest else oldest

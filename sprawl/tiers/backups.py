@@ -67,8 +67,8 @@ from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)
 
-GroupRecords = Callable[[], Iterable[tuple[int, int, list[tuple[bytes, bytes]]]]]
-"""Returns number, leader epoch and records of each partition of `__consumer_offsets` that this node leads."""
+GroupRecords = Callable[[], Iterable[tuple[int, int, tuple[object, ...], Callable[[], list[tuple[bytes, bytes]]]]]]
+"""For each led partition of `__consumer_offsets`: number, leader epoch, `_Due.made_of`, and a getter of its records."""
 _SOON_SECONDS: Final = 1.0
 """Time until new topics, added partitions and changed settings are in the backup."""
 _SOON_AGAIN_SECONDS: Final = 3.0
@@ -317,10 +317,7 @@ class Backups:
         yield from self._tier()
         written = self._bucket.counters.backups
         if (offsets := image.topics.get(OFFSETS_TOPIC)) is not None:
-            for index, epoch, records in self._groups():
-                name = f"{GROUPS}{index}"
-                if records or section_key(self._cluster_id, name) in there:  # most partitions never had a group
-                    yield _Due(name, epoch, GroupsBody(tuple(records)).to_json, topic_id=offsets.id)
+            yield from self._groups_due(offsets.id, there)
         me = image.brokers.get(self._bucket.node_id)
         if me is not None and me.active:  # last, because a restore uses only offsets that are older than this section
             if self._surely_leading():
@@ -330,6 +327,14 @@ class Backups:
             if is_old or self._bucket.counters.backups > written:
                 self.renew_own_section()
             yield _Due(self._own_section, me.epoch, node.to_json, time_ms=self._sure_ms)
+
+    def _groups_due(self, topic_id: UUID, there: Container[str]) -> Iterator[_Due]:
+        for index, epoch, state, get_records in self._groups():
+            due = _Due(f"{GROUPS}{index}", epoch, dict, (topic_id.int, *state), topic_id=topic_id)
+            if due.name in self._put and due.is_as(self._put[due.name]):
+                yield due  # its history notes the look
+            elif (records := get_records()) or section_key(self._cluster_id, due.name) in there:  # most have no group
+                yield replace(due, body=GroupsBody(tuple(records)).to_json)
 
     def renew_own_section(self) -> None:
         """Lets this node's section be written also without a change, because its time shows that no record came."""

@@ -14,13 +14,13 @@ from sprawl.reporting.metrics import Registry
 class HalfAnswered:
     """Knows the lag of one of two partitions."""
 
-    async def measure(self) -> LagMeasurement:
+    async def measure_changes(self) -> LagMeasurement:
         read = NextRead("billing", "orders", 0, 4)
         return LagMeasurement(1.0, [("billing", 1)], [read], {read.key: 10}, {"billing": {("orders", 1)}})
 
 
 class NothingRead:
-    async def facts(self, *_: object) -> dict[object, object]:
+    async def facts(self, *_: object, **__: object) -> dict[object, object]:
         return {}
 
 
