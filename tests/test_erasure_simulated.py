@@ -1,11 +1,9 @@
 """After a purge, a trim and a compacted tombstone, no file of any node and no object of any bucket has the record."""
 
 import asyncio
-import io
 from contextlib import suppress
 
 import pytest
-from pyarrow import parquet
 
 from sprawl.contract.deleted_topics import PURGE_TOPIC
 from sprawl.tiers import cache
@@ -24,6 +22,7 @@ from tests.test_undelete_simulated import DISKLESS, KEEPING, PLAIN, order
 from tests.tiers.world import SECOND, tell
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import DIRECTORY
+from tools.simulate.workloads.erasures import stored_bytes
 
 ERASED, STAYS = b"erase-me@example.org", b"stays@example.org"
 SETTINGS = {
@@ -39,20 +38,8 @@ TABLE = {"sprawl.table.mode": "json", "sprawl.table.target.lag.ms": "1000"}
 
 def holders(world, text):
     """Returns the files and objects that have the text."""
-    contents = {
-        f"{bucket.name}:{key}": data
-        for bucket in (world.bucket, world.second_bucket)
-        for key, (data, _) in bucket.objects.items()
-    }
-    for key, data in contents.items():
-        if key.endswith(".parquet"):
-            contents[key] = data + repr(parquet.read_table(io.BytesIO(data)).to_pylist()).encode()
-    for node, member in world.cluster.members.items():
-        names = member.machine.disk.names
-        for entry in names.entries(DIRECTORY):
-            for inode in names.below(f"{DIRECTORY}/{entry}"):
-                contents[f"n{node}:{entry}:{inode.number}"] = bytes(inode.data) + inode.synced_data()
-    return sorted(name for name, data in contents.items() if text in data)
+    contents = stored_bytes(world.cluster.members.values(), [world.bucket, world.second_bucket])
+    return sorted(name for name, data in contents if text in data)
 
 
 async def produce(world, key, email, topic=TOPIC):

@@ -14,7 +14,7 @@ from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, StoredKey, Store
 from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of
-from sprawl.operations.errors import CONFLICT, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
 from sprawl.operations.key_search import KeyInPartition, KeySurvey
 from sprawl.operations.moved_keys import tombstone_for
 from sprawl.operations.record_lines import RecordLine
@@ -62,7 +62,7 @@ async def erase_key(
         gaps.append("the index of a delay topic cannot be searched")
     if not stored and not in_files.values and survey.key.fits_no_key:
         reason = f"the key fits no schema of the keys in {topic}: type it as `topic consume -f json` shows keys"
-        raise ClusterRefusedError(reason, CONFLICT)
+        raise ClusterRefusedError(reason, NOT_FOUND)
     only_in_table = _only_in_table(stored, in_files)
     tombstones = [*(tombstone_for(form) for form in stored if form.is_live), *map(_tombstone_for_rows, only_in_table)]
     if step is ErasureStep.WRITE and tombstones:

@@ -57,6 +57,7 @@ async def test_hidden_keys_cannot_be_guessed_and_hidden_fields_stay_hidden(tmp_p
             await api.allow("User:ann", topic, "alter")
             await api.allow("User:*", topic, "read")
         assert (await api.ask("GET", "/v1/topics/cards/keys/c77"))[0] == 403
+        assert (await api.ask("GET", "/v1/topics/cards/stored-key?keys=Yzc3"))[0] == 403
         assert await values(api, "/v1/topics/customers/keys/c77") == [{"card": "•••"}]
 
 

@@ -8,8 +8,11 @@ import pytest
 
 from sprawl.tiers.catalog import SegmentState
 from tests.test_compaction_simulated import Table
+from tests.test_erasure_simulated import holders, produce
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import TieredWorld, tell
+from tools.simulate.clients import TOPIC
+from tools.simulate.reading import read_log
 
 pytestmark = pytest.mark.long
 
@@ -101,3 +104,23 @@ def test_nothing_is_lost_when_leaders_die_while_the_store_fails() -> None:
         world.check_bucket()
 
     tell(82, story, nodes=3, settings=SETTINGS, limit=1000)
+
+
+def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records() -> None:
+    async def story(world: TieredWorld) -> None:
+        quick = {"delete.retention.ms": "1000", "max.compaction.lag.ms": "2000", "local.retention.bytes": "-2"}
+        await world.start(3, CONFIGS | quick)
+        await world.until(lambda: len(world.replicas()) == 3 and world.leader is not None)
+        await produce(world, b"ended-session", b"value")
+        await asyncio.sleep(5)
+        absent = world.cluster.members[next(node for node, replica in world.replicas().items() if not replica.leading)]
+        absent.kill()
+        await produce(world, b"ended-session", None)
+        await asyncio.sleep(30)
+        assert list((await read_log(world.operator.links, TOPIC)).values())[-1:] == [b""]
+        absent.start()
+        await asyncio.sleep(30)
+        assert await read_log(world.operator.links, TOPIC) == {}
+        assert [name for name in holders(world, b"ended-session") if "write-ahead" not in name] == []
+
+    tell(1, story, nodes=3, settings=SETTINGS | {"broker.heartbeat.interval.ms": "1000"})

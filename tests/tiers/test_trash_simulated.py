@@ -94,6 +94,23 @@ def test_erasure_empties_the_trash(erasure):
     tell(3, story, settings=WITH_TRASH)
 
 
+@pytest.mark.long
+def test_trimmed_records_skip_the_trash_although_their_leader_dies_with_its_answer():
+    async def story(world):
+        await world.start(3)
+        await write(world, 0, 60)
+        await asyncio.sleep(60)
+        leader = next(node for node, replica in world.replicas().items() if replica.leading)
+        world.tiering(leader)._uploading.look = lambda: None  # its next round comes too late
+        await asyncio.sleep(1)
+        await world.delete_records(-1)
+        world.cluster.members[leader].kill()
+        await world.until(lambda: world.leader is not None and not len(world.catalog()))
+        assert not await in_trash(world)
+
+    tell(3, story, nodes=3, settings=WITH_TRASH)
+
+
 def test_records_of_a_mistaken_compaction_come_back():
     async def story(world):
         await world.start()

@@ -29,6 +29,7 @@ from tools.simulate.workload import SETTLING, RunningWorkloads, Workload, run_al
 from tools.simulate.workloads.compacted import CompactedTopic
 from tools.simulate.workloads.delays import SimulatedDelays
 from tools.simulate.workloads.deletions import Deletions
+from tools.simulate.workloads.erasures import ErasedKeys
 from tools.simulate.workloads.fleeting import FleetingTopic
 from tools.simulate.workloads.group import SimulatedGroup
 from tools.simulate.workloads.leader_acks import LeaderAcks
@@ -79,6 +80,7 @@ WORKLOADS: Final[dict[str, type[Workload]]] = {
         Transfers,
         LeaderAcks,
         CompactedTopic,
+        ErasedKeys,
         Deletions,
         FleetingTopic,
         UndoneTopic,

@@ -11,7 +11,7 @@ import typer
 from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
 from sprawl.admin.errors import fail, wrong_usage
-from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, Yes, for_people, show_rows, target
+from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
 from sprawl.admin.output import Cells, all_cells, visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import Session, run
@@ -109,6 +109,7 @@ def topic_erase(
     yes: Yes = False,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
+    http: Http = "",
     output: OutputOption = None,
     timeout: Timeout = 10.0,
 ) -> None:
@@ -131,7 +132,7 @@ def topic_erase(
         step = ErasureStep.CHECK if check else ErasureStep.WRITE if yes else ErasureStep.PLAN
         return await erase_key(session, reader, wanted, step)
 
-    erasure = run(target(bootstrap, timeout), work)
+    erasure = run(target(bootstrap, timeout, http), work)
     if erasure.copies or not for_people(output):
         show_rows(erasure.copies, output, columns=_copy_cells)
     for warning in (*erasure.gaps, *erasure.notes):

@@ -1,0 +1,35 @@
+"""Bugs that give the all-clear for a value that is still stored, or that let a value outlive its tombstone."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from tools.simulate.mutants.worlds import OF_LEADERS, SMALL
+from tools.simulate.planting import Mutant
+
+_STEPS: Final = "sprawl.erasure.cluster_search:search_steps"
+
+
+def _bug(name: str, where: str, old: str, new: str, **world: object) -> Mutant:
+    return Mutant(name, where, old, new, OF_LEADERS, {**SMALL, "workloads": ("erasure",), "diskless": False, **world})
+
+
+MUTANTS: Final = (
+    _bug("check-skips-the-bucket", _STEPS, "yield KeySearchStep.BUCKETS, led", "pass", tiered=True),
+    _bug("check-skips-followers", _STEPS, "for node in nodes}", "for node in ()}", tiered=False),
+    _bug("check-leaves-the-write-ahead-log", _STEPS, "dict.fromkeys(nodes, numbers)", "{}", tiered=False),
+    _bug(
+        "check-takes-silence-for-clean",
+        "sprawl.erasure.cluster_search:ClusterKeySearch._ask",
+        'self._result.unsearched.append(f"node',
+        'str(f"node',
+        tiered=False,
+    ),
+    _bug(
+        "disk-drops-tombstones-before-the-tier",
+        "sprawl.storage.cleaner:Cleaner._rules",
+        "min(self._dated_in_tier(log), until)",
+        "until",
+        tiered=True,
+    ),
+)
