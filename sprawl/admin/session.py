@@ -25,7 +25,7 @@ from sprawl.config import listeners
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.secret_rotation import SecretRotation
-from sprawl.contract.stored_keys import StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl.operations.errors import DENIED, FOR_A_MOMENT, NOT_FOUND, USAGE, ClusterRefusedError, must_succeed
@@ -235,14 +235,14 @@ class Session:
     async def secret_rotation(self) -> SecretRotation | None:
         return await self._get_if_served("/v1/secret", SecretRotation)
 
-    async def stored_key(self, query: StoredKeyQuery) -> StoredKey | None:
+    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles | None:
         parameters = {
             "keys": ",".join(b64encode(form).decode() for form in (query.key, *query.forms)),
             "seconds": round(query.seconds),
             "only_table": str(query.only_table).lower(),
         }
         path = f"/v1/topics/{query.topic}/stored-key?{urlencode(parameters)}"
-        return await self._get_if_served(path, StoredKey, query.seconds + self._timeout)
+        return await self._get_if_served(path, KeyInFiles, query.seconds + self._timeout)
 
     async def traffic_drops(self) -> list[TrafficDrop]:
         return await self._get_if_served("/v1/traffic-drops", list[TrafficDrop]) or []

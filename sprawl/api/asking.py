@@ -28,7 +28,7 @@ from sprawl.contract.fields import with_fields
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.loads import BACKUP, LOAD, TRAFFIC, ClusterBackup, LoadRow, TrafficQuery
 from sprawl.contract.secret_rotation import SecretRotation
-from sprawl.contract.stored_keys import StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.contract.topics import SEGMENTS, LocatedSegment, SegmentsQuery
 from sprawl.contract.traffic_drops import TRAFFIC_DROPS, TrafficDrop
 from sprawl.contract.verdicts import VERDICTS, Verdict, VerdictQuery
@@ -334,7 +334,7 @@ class CallerQueries:
     async def secret_rotation(self) -> SecretRotation:
         return await self._cluster.services.secret.rotation(self._caller)
 
-    async def stored_key(self, query: StoredKeyQuery) -> StoredKey:
+    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles:
         return await self._cluster.services.erasure.search(self._caller, query)
 
     async def traffic_drops(self) -> list[TrafficDrop]:

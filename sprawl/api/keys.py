@@ -10,7 +10,7 @@ from sprawl.api.record_search import answer_with
 from sprawl.api.records import PAGE_BYTES
 from sprawl.contract.fields import Spec
 from sprawl.contract.records import MOST_MATCHES, KeyErasure, RecordsOfKey
-from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, KeyInFiles, StoredKeyQuery
 from sprawl.operations.key_erasure import ErasureStep, erase_key
 from sprawl.operations.key_search import KeySearch
 from sprawl.operations.record_reading import refusal_for
@@ -72,7 +72,7 @@ class KeyRoutes(HttpRoutes):
         keys: Annotated[str, "The key in base64. Other bytes of the same key may follow, after commas."] = "",
         seconds: Annotated[int, "Longest time of the search.", Spec(1, LONGEST_SEARCH_SECONDS)] = 20,
         only_table: Annotated[bool, "true: search only the topic's table."] = False,
-    ) -> StoredKey:
+    ) -> KeyInFiles:
         """Search all disks, buckets and table files for the values of a key. Check `unsearched` in the answer."""
         key, *forms = (self._reader_and_key(call, topic, form, "base64")[1] for form in keys.split(","))
         return await self._cluster.of(call.caller).stored_key(StoredKeyQuery(topic, key, forms, seconds, only_table))

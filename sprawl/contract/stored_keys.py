@@ -26,7 +26,7 @@ class StoredValues(Struct):
     records: int = 0
 
 
-class StoredKey(Struct):
+class KeyInFiles(Struct):
     values: list[StoredValues]
     unsearched: Annotated[list[str], "Places that may have further values, each with the reason."]
 
@@ -56,4 +56,4 @@ class KeySearchOrder(Struct):
     partitions: list[int]
 
 
-SEARCH_KEY: Final = NodeCall[KeySearchOrder, StoredKey]("search-key", seconds=2 * LONGEST_SEARCH_SECONDS, lane="key")
+SEARCH_KEY: Final = NodeCall[KeySearchOrder, KeyInFiles]("search-key", seconds=2 * LONGEST_SEARCH_SECONDS, lane="key")

@@ -17,7 +17,7 @@ from typing import Final
 
 from sprawl.calls.node_calls import NodeCalls
 from sprawl.contract.fields import with_fields
-from sprawl.contract.stored_keys import SEARCH_KEY, KeySearchOrder, KeySearchStep, StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
 from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.runtime import Clock
 from sprawl.runtime.tasks import cancel_all
@@ -54,10 +54,10 @@ class ClusterKeySearch:
         self._user = user
         self._query = query
         self._deadline = clock.monotonic() + query.seconds
-        self._result = StoredKey([], [])
+        self._result = KeyInFiles([], [])
         self._silent: set[int] = set()
 
-    async def run(self, topic: TopicImage) -> StoredKey:
+    async def run(self, topic: TopicImage) -> KeyInFiles:
         result, before = self._result, self._layout(topic)
         for step, by_node in search_steps(topic, sorted(self._image().brokers)):
             if self._query.only_table and step is not KeySearchStep.TABLE:
@@ -72,7 +72,7 @@ class ClusterKeySearch:
         if self._layout(topic) != before and not self._query.only_table:
             result.unsearched.append("nodes or leaders have changed during the search: repeat it")
         result.values.sort(key=lambda values: (values.place, values.partition, values.node or 0, values.key))
-        return StoredKey(result.values, list(dict.fromkeys(result.unsearched)))
+        return KeyInFiles(result.values, list(dict.fromkeys(result.unsearched)))
 
     def _layout(self, topic: TopicImage) -> tuple[set[int], list[int]]:
         image = self._image()
@@ -93,7 +93,7 @@ class ClusterKeySearch:
             self._result.values += answer.values
             self._result.unsearched += answer.unsearched
 
-    async def _answer(self, node: int, order: KeySearchOrder) -> StoredKey:
+    async def _answer(self, node: int, order: KeySearchOrder) -> KeyInFiles:
         """A search may take an hour, so the metadata tells a dead node. Raises `ApiError`, `ClientError`."""
         deadline = self._clock.monotonic() + order.query.seconds + _ANSWER_SECONDS
         asking = asyncio.create_task(self._calls.ask_node(node, SEARCH_KEY, order, self._user))

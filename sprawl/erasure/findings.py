@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from functools import partial
 from typing import Final, NamedTuple
 
-from sprawl.contract.stored_keys import StoragePlace, StoredKey, StoredKeyQuery, StoredValues
+from sprawl.contract.stored_keys import KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
 from sprawl.diskless.objects import BadJournalObject
 from sprawl.objects.errors import Corrupt, NotFound
 from sprawl.reading.batches import pieces_of
@@ -50,8 +50,8 @@ class KeyFindings:
         self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
         self._gaps: list[str] = []
 
-    def result(self) -> StoredKey:
-        return StoredKey(list(self._values.values()), [*self._gaps, *self._key.doubts()])
+    def result(self) -> KeyInFiles:
+        return KeyInFiles(list(self._values.values()), [*self._gaps, *self._key.doubts()])
 
     def note_gap(self, reason: str) -> None:
         if len(self._gaps) < _MOST_GAPS:

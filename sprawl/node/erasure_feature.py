@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.config.tables import can_write_tables
-from sprawl.contract.stored_keys import SEARCH_KEY, KeySearchOrder, KeySearchStep, StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import SEARCH_KEY, KeyInFiles, KeySearchOrder, KeySearchStep, StoredKeyQuery
 from sprawl.erasure.cluster_search import ClusterKeySearch
 from sprawl.metadata.image import TopicImage
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -50,7 +50,7 @@ class ErasureFeature(NodeFeature):
         self._slots = asyncio.Semaphore(_SEARCHES_AT_ONCE)
         metadata.calls.serve(SEARCH_KEY, self._take_step)
 
-    async def search(self, user: Requester, query: StoredKeyQuery) -> StoredKey:
+    async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
         """Raises `ApiError`."""
         search = ClusterKeySearch(self._metadata.calls, self._node.image, self._node.runtime.clock, user, query)
         return await search.run(self._readable(user, query.topic))
@@ -62,7 +62,7 @@ class ErasureFeature(NodeFeature):
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, f"the node knows no topic {name}")
         return topic
 
-    async def _take_step(self, user: Requester, order: KeySearchOrder) -> StoredKey:
+    async def _take_step(self, user: Requester, order: KeySearchOrder) -> KeyInFiles:
         node, topic = self._node, self._readable(user, order.query.topic)
         if topic.id != order.topic_id:
             raise ApiError(ErrorCode.UNKNOWN_TOPIC_ID, f"the node knows another topic {topic.name}")

@@ -12,7 +12,7 @@ from typing import Protocol, TypeVar
 from sprawl.contract.alerts import Alert
 from sprawl.contract.loads import ClusterBackup, LoadRow
 from sprawl.contract.secret_rotation import SecretRotation
-from sprawl.contract.stored_keys import StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.contract.traffic_drops import TrafficDrop
 from sprawl.contract.verdicts import Verdict
 from sprawl_protocol.message import Request, Response
@@ -103,7 +103,7 @@ class ClusterQueries(Protocol):
         """
         ...
 
-    async def stored_key(self, query: StoredKeyQuery) -> StoredKey | None:
+    async def stored_key(self, query: StoredKeyQuery) -> KeyInFiles | None:
         """Searches the files and objects of a topic; None if the cluster cannot. Raises `ClusterRefusedError`."""
         ...
 

@@ -10,7 +10,7 @@ from typing import Literal
 
 from sprawl.config.topics import FOREVER, TopicConfig
 from sprawl.contract.records import KeyCopy, KeyErasure
-from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, StoredKey, StoredKeyQuery, StoredValues
+from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, KeyInFiles, StoredKeyQuery, StoredValues
 from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of
@@ -52,7 +52,7 @@ async def erase_key(
         gaps.append(f"partitions {', '.join(map(str, search.held_back))} have records behind an open transaction")
     notes = list(_notes(topic, config))
     is_check = step is ErasureStep.CHECK
-    in_files = StoredKey([], [])
+    in_files = KeyInFiles([], [])
     if is_check or config.sprawl_table_mode != "off":
         forms = sorted({*survey.key.framed(), *(bytes(form.last.key or b"") for form in stored)} - {key})
         query = StoredKeyQuery(topic, key, forms, min(seconds, LONGEST_SEARCH_SECONDS), only_table=not is_check)
@@ -72,7 +72,7 @@ async def erase_key(
     return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
 
 
-async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> StoredKey:
+async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
     reason = "that takes Sprawl 0.6 or later, and a node with --http"
     try:
         if (in_files := await cluster.stored_key(query)) is not None:
@@ -80,10 +80,10 @@ async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> Store
     except ClusterRefusedError as refusal:
         reason = str(refusal).rstrip(".")
     places = "the table was" if query.only_table else "disks, buckets and tables were"
-    return StoredKey([], [f"{places} not searched: {reason}"])
+    return KeyInFiles([], [f"{places} not searched: {reason}"])
 
 
-def _only_in_table(stored: Sequence[KeyInPartition], in_files: StoredKey) -> list[StoredValues]:
+def _only_in_table(stored: Sequence[KeyInPartition], in_files: KeyInFiles) -> list[StoredValues]:
     """A table keeps rows that retention has deleted from the topic."""
     in_topic = {(form.partition, bytes(form.last.key or b"")) for form in stored}
     in_table = (rows for rows in in_files.values if rows.place == "table")
@@ -96,7 +96,7 @@ def _tombstone_for_rows(rows: StoredValues) -> RecordLine:
 
 
 def _copies(
-    stored: Sequence[KeyInPartition], in_files: StoredKey, config: TopicConfig, now_ms: int, step: ErasureStep
+    stored: Sequence[KeyInPartition], in_files: KeyInFiles, config: TopicConfig, now_ms: int, step: ErasureStep
 ) -> Iterator[KeyCopy]:
     only_in_table = _only_in_table(stored, in_files)
     times = [now_ms if form.is_live or only_in_table else form.last.timestamp for form in stored]

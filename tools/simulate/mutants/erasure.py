@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.simulate.mutants.worlds import OF_LEADERS, SMALL
+from tools.simulate.mutants.worlds import OF_LEADERS
 from tools.simulate.planting import Mutant
 
 _STEPS: Final = "sprawl.erasure.cluster_search:search_steps"
+_WORLD: Final = {"workloads": ("erasure",), "nodes": 3, "diskless": False, "layout": None, "pause": 0.5}
 
 
 def _bug(name: str, where: str, old: str, new: str, **world: object) -> Mutant:
-    return Mutant(name, where, old, new, OF_LEADERS, {**SMALL, "workloads": ("erasure",), "diskless": False, **world})
+    return Mutant(name, where, old, new, OF_LEADERS, _WORLD | world)
 
 
 MUTANTS: Final = (

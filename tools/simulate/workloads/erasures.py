@@ -15,7 +15,7 @@ from typing import Final
 from pyarrow import parquet
 
 from sprawl.calls.node_calls import CallUser
-from sprawl.contract.stored_keys import StoredKey, StoredKeyQuery
+from sprawl.contract.stored_keys import KeyInFiles, StoredKeyQuery
 from sprawl.security.access import ANONYMOUS
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -51,7 +51,7 @@ def stored_bytes(members: Iterable[SimulatedMember], buckets: Iterable[Bucket]) 
                 yield f"{member.name}:{entry}:{inode.number}", bytes(inode.data) + inode.synced_data()
 
 
-async def search_key(member: SimulatedMember, topic: str, key: bytes) -> StoredKey:
+async def search_key(member: SimulatedMember, topic: str, key: bytes) -> KeyInFiles:
     """Raises `ApiError`, `NodeDownError`."""
     query = StoredKeyQuery(topic, key, [], _SEARCH_SECONDS)
     return await member.machine.run(member.node.services.erasure.search(CallUser(ANONYMOUS), query))
