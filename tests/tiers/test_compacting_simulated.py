@@ -12,6 +12,7 @@ from tests.test_erasure_simulated import holders, produce
 from tests.tiers.test_tier_faults import bad_day
 from tests.tiers.world import TieredWorld, tell
 from tools.simulate.clients import TOPIC
+from tools.simulate.planting import Mutant, planted
 from tools.simulate.reading import read_log
 
 pytestmark = pytest.mark.long
@@ -117,10 +118,23 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
         absent.kill()
         await produce(world, b"ended-session", None)
         await asyncio.sleep(30)
-        assert list((await read_log(world.operator.links, TOPIC)).values())[-1:] == [b""]
+        assert list((await read_log(world.operator.links, TOPIC)).values())[-1:] == [b""], "too early"
         absent.start()
         await asyncio.sleep(30)
         assert await read_log(world.operator.links, TOPIC) == {}
         assert [name for name in holders(world, b"ended-session") if "write-ahead" not in name] == []
 
     tell(1, story, nodes=3, settings=SETTINGS | {"broker.heartbeat.interval.ms": "1000"})
+
+
+@pytest.mark.parametrize(
+    "bug",
+    [
+        Mutant("disk goes first", "sprawl.storage.cleaner:Cleaner._rules", "self._dated_in_tier(log)", "until"),
+        Mutant("silence counts", "sprawl.tiers.compacted_replicas:CompactedReplicas._look", "else 0", "else own[term]"),
+    ],
+    ids=lambda bug: bug.name,
+)
+def test_tombstone_that_expires_too_early_is_noticed(bug: Mutant) -> None:
+    with planted(bug), pytest.raises(AssertionError, match="too early"):
+        test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records()

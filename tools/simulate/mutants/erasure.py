@@ -1,4 +1,4 @@
-"""Bugs that give the all-clear for a value that is still stored, or that let a value outlive its tombstone."""
+"""Bugs that give the all-clear for a value that is still stored."""
 
 from __future__ import annotations
 
@@ -25,12 +25,5 @@ MUTANTS: Final = (
         'self._result.unsearched.append(f"node',
         'str(f"node',
         tiered=False,
-    ),
-    _bug(
-        "disk-drops-tombstones-before-the-tier",
-        "sprawl.storage.cleaner:Cleaner._rules",
-        "min(self._dated_in_tier(log), until)",
-        "until",
-        tiered=True,
     ),
 )
