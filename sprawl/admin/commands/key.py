@@ -139,6 +139,8 @@ def topic_erase(
         typer.echo(f"Warning: {warning}.", err=True)
     if check:
         verdict, code = _CHECKED[erasure.readable]
+        if not erasure.copies and not is_base64 and (hint := _hint(key)):
+            typer.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
         typer.echo(verdict, err=True)
         raise typer.Exit(code)
     if erasure.gaps:
