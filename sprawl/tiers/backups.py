@@ -123,6 +123,12 @@ def _besides_topics(image: MetadataImage) -> tuple[object, ...]:
     return image.configs, image.security, image.features, image.brokers
 
 
+def _besides_commits(node: NodeBody, offsets: TopicImage | None) -> tuple[object, ...]:
+    """Leaves out the extents of `__consumer_offsets`, which repeated commits move. They can wait for a minute."""
+    offsets_id = None if offsets is None else offsets.id
+    return node.complete, [(log.key, log.leader_epoch) if log.key[0] == offsets_id else log for log in node.extents]
+
+
 def _has_more_partitions(image: MetadataImage, before: MetadataImage) -> bool:
     if image.topics is before.topics:
         return False
@@ -193,6 +199,7 @@ class Backups:
         self._complete: Completeness | None = None
         """The statement in this node's section."""
         self._extents: dict[TopicIdPartition, LogExtent] = {}
+        self._last_node: NodeBody | None = None
         self._in_round = asyncio.Lock()
         self._bucket = bucket
         self._cluster_id = bucket.cluster_id
@@ -326,6 +333,11 @@ class Backups:
             is_old = node.complete is None and last is not None and self._sure_ms - last.time_ms >= _STATEMENT_MS
             if is_old or self._bucket.counters.backups > written:
                 self.renew_own_section()
+            elif self._last_node is not None and _besides_commits(node, offsets) == _besides_commits(
+                self._last_node, offsets
+            ):
+                node = self._last_node
+            self._last_node = node
             yield _Due(self._own_section, me.epoch, node.to_json, time_ms=self._sure_ms)
 
     def _groups_due(self, topic_id: UUID, there: Container[str]) -> Iterator[_Due]:
