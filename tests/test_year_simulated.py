@@ -14,7 +14,8 @@ from tools.simulate.world import WorldPlan
 def test_nothing_grows_but_the_records() -> None:
     outcome = simulate(WorldPlan("year", 1, options={"visits": 16, "nodes_differ": False}))
     assert not outcome.problem
-    assert outcome.done["growing count"], "the census sees growth"
+    assert (outcome.done["restart"], outcome.done["restore"]) == (3, 1)
+    assert outcome.done["page"] > 5
 
 
 def test_a_steady_rise_is_growth_and_a_limit_a_step_or_a_sawtooth_is_none() -> None:

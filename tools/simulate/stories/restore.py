@@ -7,6 +7,7 @@ from typing import Final
 
 from sprawl.admin.cluster_restore import RestoreRequest, restore
 from sprawl.contract.restore import RestoreReport
+from sprawl.objects.opening import OpenStore
 from sprawl.objects.store import ObjectStore
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.backup import BadBackup
@@ -16,8 +17,8 @@ from tools.simulate.cluster import DIRECTORY
 from tools.simulate.losses import promise_of_restore
 from tools.simulate.objects import InMemory
 from tools.simulate.stories.faults import FaultsStory
-from tools.simulate.tier import SETTINGS
-from tools.simulate.workload import RECORDS, SETTLING, RunningWorkloads
+from tools.simulate.workload import RECORDS, SETTLING, ClientStage, RunningWorkloads
+from tools.simulate.world import WorldChoices
 
 _LATE: Final = 70.0
 """Seconds in which the store carries out all requests of the lost nodes."""
@@ -37,7 +38,7 @@ class RestoreStory(FaultsStory):
         await workloads.stop()
         await cancel_all(self._watching)
         await self._lose_all_disks()
-        report = await self._restore()
+        report = await restore_first_node(self.stage, self.choices, self._cluster.tier.open)
         self.done["restore"] += 1
         # Records that were deleted after the last backup look like lost ones, and other topics were deleted.
         if damages := [text for text in report.damages if text.startswith(("journal/", "topics/", f"{RECORDS}-"))]:
@@ -61,19 +62,20 @@ class RestoreStory(FaultsStory):
         self._nemesis.heal_surroundings()
         await asyncio.sleep(_LATE * (1 + self.choices.rng("restore").random()))
 
-    async def _restore(self) -> RestoreReport:
-        """Leaves the first node running, with a right clock and new start settings."""
-        first = self._cluster.members[1]
-        first.machine.jump_clock(-first.machine.clock.wall_error_ms)
-        runtime = first.machine.boot()
-        runtime.files.make_dirs(DIRECTORY)
-        store = await self._cluster.tier.open(SETTINGS["sprawl.tier.url"], runtime)
-        request = RestoreRequest(DIRECTORY, first.node_id, (), "", accept_loss=True, execute=True)
-        report = await first.machine.run(restore(store, runtime, request))
-        first.config |= self.choices.start_settings(first.node_id)
-        first.start()
-        self.stage.names[:] = [first.name]
-        while not first.ready:
-            assert first.up, f"the restored node does not start: {first.endings}"
-            await asyncio.sleep(0.1)
-        return report
+
+async def restore_first_node(stage: ClientStage, choices: WorldChoices, open_store: OpenStore) -> RestoreReport:
+    """Leaves the first node running, with a right clock and new start settings."""
+    first = stage.cluster.members[1]
+    first.machine.jump_clock(-first.machine.clock.wall_error_ms)
+    runtime = first.machine.boot()
+    runtime.files.make_dirs(DIRECTORY)
+    store = await open_store(first.config["sprawl.tier.url"], runtime)
+    request = RestoreRequest(DIRECTORY, first.node_id, (), "", accept_loss=True, execute=True)
+    report = await first.machine.run(restore(store, runtime, request))
+    first.config |= choices.start_settings(first.node_id)
+    first.start()
+    stage.names[:] = [first.name]
+    while not first.ready:
+        assert first.up, f"the restored node does not start: {first.endings}"
+        await asyncio.sleep(0.1)
+    return report

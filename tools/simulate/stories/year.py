@@ -3,8 +3,9 @@
     python -m tools.simulate --story year --seed 1 --set visits=365
 
 Nodes cannot be simulated for thirty million seconds. So all machines sleep between two visits, and both of their clocks
-go on. During a visit, clients work for some seconds, and `census.py` counts. No node restarts, so that leaks add up.
-Times after which state expires are a few visits long, and sizes at which logs are shortened are small.
+go on. During a visit, clients work for some seconds, and `census.py` counts. Each node restarts early in
+the year, and then no more, so that leaks add up. At the end, all disks are lost and the cluster is restored.
+Times after which state expires are a few visits long, and all caches and logs have small limits.
 Without that option, a world has only the first visits of a year, which are too few to show a leak.
 """
 
@@ -13,23 +14,33 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Collection, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from fnmatch import fnmatchcase
+from dataclasses import replace
 from typing import Any, Final
 from unittest.mock import patch
 
-from sprawl.metadata.settings import JOURNALS
+from sprawl.groups import rebalance_history
+from sprawl.metadata import settings as topic_settings
+from sprawl.node import node
 from sprawl.objects.store import ObjectStore
+from sprawl.partitions import manager
 from sprawl.raft import last_contact, metadata_log
+from sprawl.reporting import producer_traffic
 from sprawl.runtime import Runtime
+from sprawl.storage.tail import MemoryBudget
 from sprawl.tables import lake_table, table_metadata
-from sprawl.tiers import condensing
+from sprawl.tiers import condensing, fetching, hot_segments, paging, reading
+from sprawl.tiers.pages import PageReader
+from sprawl.tiers.segments import objects_of
+from tools.harness.waiting import eventually
 from tools.simulate.census import Census, count_bucket, count_node, growing
 from tools.simulate.clients import ClientLinks, Seen, SimulatedProducer, create
 from tools.simulate.cluster import PORT, SimulatedCluster
 from tools.simulate.consumers import SimulatedCommitter
+from tools.simulate.losses import promise_of_restore
 from tools.simulate.low_limits import LowLimits
 from tools.simulate.objects import Bucket, InMemory
 from tools.simulate.paces import ClientPace
+from tools.simulate.stories.restore import restore_first_node
 from tools.simulate.story import Story
 from tools.simulate.workload import RECORDS, ClientStage, RunningWorkloads
 from tools.simulate.workloads import delays, fleeting
@@ -61,51 +72,51 @@ _NODE_SETTINGS: Final = {
     "sprawl.tier.backup.interval.ms": "5000",
     "sprawl.tier.delete.grace.ms": "3000",
     "sprawl.tier.orphan.grace.ms": "10000",
-    "sprawl.tier.cache.bytes": "10000",
+    "sprawl.tier.cache.bytes": "2000",
+    "sprawl.tier.page.segments": "16",
     "log.retention.check.interval.ms": "5000",
     "log.cleaner.backoff.ms": "5000",
     "metadata.log.max.record.bytes.between.snapshots": "4000",
 }
 _DISKLESS: Final = {"diskless.enable": "true", "diskless.segment.ms": "1000"}
-_FOR_EVER: Final = {"retention.ms": "-1", "segment.ms": str(10**12)}
-_RECORDS: Final = (
-    *("disk bytes: due-N", "disk bytes: transfers-N", "disk keys: * of due", "disk keys: * of transfers"),
-    *("* topics/N/N", "* bytes: backup/tier-N.json"),
-    *("memory: Catalog._chain", "memory: Catalog._entries", "memory: TierSegment.epochs", "memory: _Partition.*"),
-)
-"""Counts that grow with the records that are kept for ever. The year checks that these have few segments."""
-_CAPPED: Final = (
-    *("memory: PartitionManager._deleted", "memory: PreparedProduced._known", "memory: Readers._places"),
-    *("memory: HotSegmentCache._where", "memory: HotSegments._heats", "memory: Tail._pieces"),
-    *("memory: MemoryBudget._oldest", "* tier-cache", "disk bytes: write-ahead", "memory: ChunkCache.*"),
-    *("memory: TierFetching._manifests", "memory: Manifest.chunks", "memory: Origin.configs"),
-    "memory: ProducerCounts.connections",  # the watch empties it, and simulated nodes have none
-    *(pattern for topic in JOURNALS for pattern in (f"disk bytes: {topic}-N", f"disk keys: * of {topic}")),
-)
-"""Caches and segments with a limit that the year may not reach."""
-_SEGMENTS_PER_VISIT: Final = 5
-"""A visit closes a dozen. Visits may be too far apart for their segments to be joined."""
+_FOR_EVER: Final = {"retention.ms": "-1"}
+_TIERED: Final = {"remote.storage.enable": "true", "local.retention.ms": "1000", "segment.ms": "3600000"}
+_COST_OF_A_PAGE: Final = {
+    **dict.fromkeys(("memory: Catalog._chain", "memory: Catalog._entries", "memory: Catalog._pages"), 3),
+    **dict.fromkeys(("memory: _Partition.there", "memory: _Partition.named"), 1),
+    "memory: _Partition.spoken_of": 4,
+    "memory: TierSegment.epochs": 9,
+    **dict.fromkeys(("first bytes: backup/tier-N.json", "second bytes: backup/tier-N.json"), 220),
+}
+"""Records that are kept for ever add pages to the catalog. The census subtracts their cost on three nodes."""
 
 
 def _settings_of(topic: str) -> dict[str, str]:
     if topic == delays.DELAY_TOPIC:
         return {}
-    return _DISKLESS | _FOR_EVER if topic in (RECORDS, fleeting.TOPIC) else _FOR_EVER
-
-
-def _is_among(name: str, patterns: Iterable[str]) -> bool:
-    return any(fnmatchcase(name, pattern) for pattern in patterns)
+    return _DISKLESS | _FOR_EVER if topic in (RECORDS, fleeting.TOPIC) else _TIERED | _FOR_EVER
 
 
 @contextmanager
 def _small_limits() -> Iterator[None]:
+    begin = MemoryBudget.__init__
     with (
         LowLimits(last_epoch=32_766, snapshot_bytes=1000).applied(),
-        patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=0),
+        patch.multiple(condensing, LEAST_RECORDS=20, _FOR_EACH=1),
         patch.multiple(table_metadata, _FEWEST_SNAPSHOTS=5),
         patch.object(metadata_log, "_ACKNOWLEDGED_MOST_BYTES", 1000),
         patch.object(last_contact, "_MOST_BYTES", 200),
         patch.object(lake_table, "_KEPT_VERSIONS", 3),
+        patch.multiple(paging, _KEPT=1, _STEP=2),
+        patch.multiple(fetching, _MANIFESTS=4, _PAGES=2),
+        patch.multiple(hot_segments, _WATCHED=2, _KNOWN=2),
+        patch.object(MemoryBudget, "__init__", lambda budget, _, *frames: begin(budget, 20_000, *frames)),
+        patch.object(rebalance_history, "KEPT", 2),
+        patch.object(node, "LAP_BYTES", 8000),  # or its files would grow with the largest frame so far
+        patch.object(reading, "_READERS", 2),
+        patch.object(manager, "_MOST_DELETED", 8),
+        patch.object(producer_traffic, "_MOST_CONNECTIONS", 4),
+        patch.dict(topic_settings._FIXED_ATTRIBUTES, segment_ms=3_600_000),
     ):
         yield
 
@@ -117,6 +128,7 @@ class YearStory(Story):
         world, choices = self.simulation, self.choices
         self._visits = choices.option("visits", 1 + int(choices.plan.seconds / _AWAKE))
         self._has_census = self._visits >= _CENSUS_VISITS
+        self._restarts = choices.option("restarts", self._has_census)
         self._night = _YEAR / max(self._visits, _CENSUS_VISITS)
         self.limit_seconds += self._visits * (self._night + 600)
         self._censuses: list[Census] = []
@@ -145,7 +157,7 @@ class YearStory(Story):
         self._visited_topics = {
             "plain": self._expiring,
             "compacted": {"cleanup.policy": "compact", "segment.ms": "3600000", "min.cleanable.dirty.ratio": "0.1"},
-            "tiered": {**self._expiring, "remote.storage.enable": "true", "local.retention.ms": "1000"},
+            "tiered": self._expiring | _TIERED,
             "table": {
                 **self._expiring,
                 "sprawl.table.mode": "json",
@@ -176,19 +188,30 @@ class YearStory(Story):
             self.done["visit"] += 1
             if self._has_census:
                 await schemas.check(workloads.losses)
-                self._count()
+                await self._count()
+            if self._restarts and (member := self._cluster.members.get(number + 1)) is not None:
+                await member.stop()
+                member.start()
+                await eventually(lambda member=member: member.ready)
+                self.done["restart"] += 1
+        if self._restarts:
+            await self._restore(workloads)
+
+    async def _restore(self, workloads: RunningWorkloads) -> None:
+        await workloads.stop()
+        for member in self._cluster.members.values():
+            member.crash()
+            member.machine.disk.wipe()
+        report = await restore_first_node(self.stage, self.choices, self._open_store)
+        assert not [text for text in report.damages if fleeting.TOPIC not in text], report.damages
+        workloads.losses.add(promise_of_restore(self.simulation, report, self.stage.is_diskless, self.stage.wrong_ms))
+        self.done["restore"] += 1
 
     async def finish(self) -> None:
-        assert [member.endings for member in self._cluster.members.values()] == [[]] * 3, "no node stops"
-        if not self._has_census:
-            return
-        growth = growing(self._censuses)
-        self.done["growing count"] += len(growth)
-        leaks = {name: counts for name, counts in growth.items() if not _is_among(name, (*_RECORDS, *_CAPPED))}
-        assert not leaks, f"these counts keep rising: {leaks}"
-        services = self._cluster.members[1].node.services
-        segments = len(services.tiers.service.catalogs[services.image().topics[RECORDS].id, 0].chain)
-        assert 0 < segments <= _SEGMENTS_PER_VISIT * self._visits, f"{RECORDS} has {segments} segments"
+        assert [member.endings for member in self._cluster.members.values()] == [[]] * 3, "no node stops by itself"
+        if self._has_census:
+            leaks = growing(self._censuses)
+            assert not leaks, f"these counts keep rising: {leaks}"
 
     async def begin(self) -> None:
         self._source.start()
@@ -212,9 +235,23 @@ class YearStory(Story):
         ]
         await _for_a_while(visitors, _AWAKE)
 
-    def _count(self) -> None:
-        counts = [*map(count_node, self._cluster.members.values()), *map(count_bucket, self._buckets.values())]
-        self._censuses.append(sum(counts, Census()))
+    async def _count(self) -> None:
+        """Counts all but the objects in which the catalog has the records that are kept for ever."""
+        census = sum(map(count_node, self._cluster.members.values()), Census())
+        buckets = [replace(bucket, objects=dict(bucket.objects)) for bucket in self._buckets.values()]
+        services = self._cluster.members[1].node.services
+        topics = [topic for name, topic in services.image().topics.items() if name in self.stage.topics]
+        keys = [(topic.id, partition.index) for topic in topics for partition in topic.partitions]
+        chains = {key: services.tiers.service.catalogs[key].chain for key in keys}
+        reader = PageReader(ObjectStore(InMemory(buckets[0], self._runtime), self._runtime))
+        for key, chain in chains.items():
+            entries = [*chain, *[entry async for entry in reader.walk(key, chain)]]
+            for name in (name for entry in entries for name in objects_of(key, entry.segment)):
+                for bucket in buckets:
+                    bucket.objects.pop(name, None)
+        census = sum(map(count_bucket, buckets), census)
+        pages = self.done["page"] = sum(bool(entry.segment.paged) for chain in chains.values() for entry in chain)
+        self._censuses.append(census - Census({name: cost * pages for name, cost in _COST_OF_A_PAGE.items()}))
 
     async def _sleep(self, seconds: float) -> None:
         self.slept_seconds += seconds
