@@ -52,6 +52,7 @@ _SAMPLE_CONTENT_BYTES: Final = 8 * 1024 * 1024
 """Limit for a batch of the sample once it is decompressed."""
 _FEWEST_SAMPLED: Final = 20
 _KEY_BYTES: Final = 100
+_PAGE_SECONDS: Final = 0.5
 _QUESTIONS_PER_TURN: Final = 16
 
 
@@ -107,11 +108,14 @@ class UnreadQueries:
         partition = self._find(question.topic, question.partition)
         if partition is None or not partition.leading:
             return None
+        first, on_disk = max(question.offset, partition.log.log_start_offset), partition.log.local_start_offset
         try:
-            offsets = max(question.offset, partition.log.log_start_offset), partition.log.local_start_offset
-            chain = await self._tiered(partition.topic_id, partition.index, offsets)
-        except ApiError as problem:
-            log.debug("%s: the tier's catalog was not read, the next look tries again: %s", partition, problem)
+            async with asyncio.timeout(_PAGE_SECONDS):
+                chain = await self._tiered(
+                    partition.topic_id, partition.index, (first, on_disk) if first < on_disk else ()
+                )
+        except (ApiError, TimeoutError) as problem:
+            log.debug("%s: the tier's catalog was not read, the next look tries again: %r", partition, problem)
             return None
         next_record = keys = None
         try:

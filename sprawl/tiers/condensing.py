@@ -23,8 +23,8 @@ log = logging.getLogger(__name__)
 
 LEAST_RECORDS: Final = 2000
 """A partition with fewer records is short enough."""
-_FOR_EACH: Final = 1
-"""Further records for each entry, so that snapshots cost no more than the records between them."""
+_FOR_EACH: Final = 3
+"""Further records for each entry, which needs two. A snapshot is also due once most of its entries are in pages."""
 _TIMEOUT: Final = 60.0
 
 

@@ -104,6 +104,11 @@ class SnapshotPart:
             raise ValueError(f"not a snapshot of the tier: {error!r}") from error
 
 
+def entries_in(raw: bytes) -> int:
+    """Counts the entries of a packed part without parsing it."""
+    return raw.count(b'"base_offset"')
+
+
 def split(token: str, as_of: int, catalogs: Iterable[CatalogPart]) -> list[SnapshotPart]:
     """Returns at least one part, also without catalogs."""
     parts: list[tuple[CatalogPart, ...]] = [()]

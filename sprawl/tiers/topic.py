@@ -27,7 +27,7 @@ from sprawl.tiers.catalog import Catalog
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.records import TierRecord
 from sprawl.tiers.snapshot import KEY as SNAPSHOT
-from sprawl.tiers.snapshot import SnapshotPart, join
+from sprawl.tiers.snapshot import SnapshotPart, entries_in, join
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
@@ -75,12 +75,14 @@ class TierTopic:
         """Leader epoch in which the leader is known to know the high watermark, by partition of the topic."""
         self._starts: dict[int, int] = {}
         """First offset, by partition of the topic."""
+        self._snapshot_entries: dict[int, dict[int, int]] = {}
+        """Entries in each part of a snapshot, by partition of the topic and offset."""
         self._catching_up: dict[int, CatchingUp] = {}
         """Partitions whose first records were deleted before this node read them."""
         self._problems: dict[int, str] = {}
         """Reasons why partitions of the topic cannot be read."""
         self._loaded: set[int] = set()
-        """Partitions of the topic whose end this node has reached since its start."""
+        """Partitions of the topic that this node has read as far as it can since its start."""
         self._changed = asyncio.Event()
 
     # -- writing --------------------------------------------------------------------------------------------
@@ -142,8 +144,8 @@ class TierTopic:
         return self._next.get(index, 0)
 
     def length(self, index: int) -> int:
-        """Returns the number of records in a partition of the topic."""
-        return self.position(index) - self._starts.get(index, 0)
+        """Returns the number of records in a partition of the topic, and of entries in its snapshots."""
+        return self.position(index) - self._starts.get(index, 0) + sum(self._snapshot_entries.get(index, {}).values())
 
     def index_of(self, topic_id: UUID, partition: int) -> int:
         """Returns the partition of the topic that has the records about that partition. Raises `ApiError`."""
@@ -234,6 +236,8 @@ class TierTopic:
             self._take(data, leader_epoch)
         except (ApiError, ProtocolError) as problem:
             passing = isinstance(problem, ApiError) and problem.code.retriable  # as while the leader changes
+            if not passing or data.error_code == ErrorCode.KAFKA_STORAGE_ERROR:
+                self._loaded.add(index)  # or damage would make all nodes unavailable, also for other topics
             known = self._problems.get(index) == str(problem)
             log.log(logging.DEBUG if passing or known else logging.ERROR, "%s; retrying", problem)
             self._problems[index] = str(problem)
@@ -251,7 +255,10 @@ class TierTopic:
             return
         if error is not ErrorCode.NONE:
             raise ApiError(error, f"{TIER_TOPIC}-{index} cannot be read: {error.name}")
-        self._starts[index] = data.log_start_offset
+        if self._starts.get(index) != (start := data.log_start_offset):
+            self._starts[index] = start
+            parts = self._snapshot_entries.get(index, {})
+            self._snapshot_entries[index] = {offset: count for offset, count in parts.items() if offset >= start}
         records = data.records
         if records is not None and len(records):
             assert isinstance(records, bytes | bytearray | memoryview)
@@ -275,6 +282,7 @@ class TierTopic:
         catching_up = self._catching_up.get(index)
         try:
             if key == SNAPSHOT:
+                self._snapshot_entries[index][offset] = entries_in(value)
                 if catching_up is not None:
                     self._caught_up(index, catching_up.take(SnapshotPart.parse(value)))
             elif catching_up is not None:

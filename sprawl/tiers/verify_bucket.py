@@ -28,7 +28,7 @@ from sprawl.tiers.backup_pages import Progress, list_backed
 from sprawl.tiers.backup_reading import Backup, read_backup
 from sprawl.tiers.former_objects import FormerObjects, former_backup, release
 from sprawl.tiers.later_segments import find_later_segments
-from sprawl.tiers.pages import PageReader, holding
+from sprawl.tiers.pages import LostPage, PageReader, holding
 from sprawl.tiers.restorable import read_restorable
 from sprawl.tiers.segments import LOG, ROOT, SegmentName, page_name
 from sprawl.tiers.trash import trashed_names
@@ -89,7 +89,7 @@ async def verify(
             read += size
             progress(read, total)
 
-        findings += await _deep(store, runtime, backup, there, came)
+        findings += await _deep(store, runtime, backup, came)
     if findings:
         suspects = list(filter(None, (SegmentName.parse(finding.object) for finding in findings)))
         newer, now_there = await _look(store, await read_backup(store), suspects)
@@ -187,7 +187,7 @@ async def _first_backup(store: ObjectStore, runtime: Runtime, orphans_before_ms:
 
 
 async def _deep(
-    store: ObjectStore, runtime: Runtime, backup: Backup, there: Collection[str], came: Callable[[int], Awaitable[None]]
+    store: ObjectStore, runtime: Runtime, backup: Backup, came: Callable[[int], Awaitable[None]]
 ) -> list[TierFinding]:
     """Reads a few segments at a time, to limit memory."""
     left = iter(
@@ -198,8 +198,11 @@ async def _deep(
     async def work() -> None:
         pages = PageReader(store)
         for key, listed in left:
-            is_lost = listed.paged and page_name(*key, listed) not in there
-            for segment in () if is_lost else await pages.segments(key, listed):
+            try:
+                segments = await pages.segments(key, listed)
+            except LostPage:
+                continue  # the list has shown that, or retention has deleted the page since
+            for segment in segments:
                 of_segment = await read_through(store, runtime, key, segment, came)
                 # The list has shown all other kinds.
                 findings.extend(finding for finding in of_segment if finding.kind is Trouble.CHECKSUM)

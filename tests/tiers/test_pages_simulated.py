@@ -12,13 +12,15 @@ from sprawl.contract.nodes import StopVerdict
 from sprawl.contract.tiers import Trouble
 from sprawl.metadata.capabilities import Capability
 from sprawl.metadata.features import REGISTERED
+from sprawl.metadata.image import TIER_TOPIC
 from sprawl.node.stops_feature import StopsFeature
 from sprawl.operations.errors import ClusterRefusedError
+from sprawl.tiers import condensing
 from sprawl.tiers.pages import PageReader, read_page
 from sprawl.tiers.records import RecordKind, TierRecord
 from sprawl.tiers.rehearsal import rehearse_restore
 from sprawl.tiers.segments import LOG, MANIFEST, PAGES, ROOT, object_name, objects_of, page_name
-from sprawl.tiers.topic import TierTopic
+from sprawl.tiers.topic import TierTopic, home_of
 from sprawl.tiers.verify_bucket import BucketReport, verify
 from tests.test_stops_simulated import ask, until
 from tests.tiers.test_restore_simulated import backup_stands_still, lose_disk_and_restore
@@ -266,3 +268,25 @@ def test_a_node_that_loads_the_catalog_is_not_available_and_no_other_may_stop() 
         assert [(await ask(*question)).verdict for question in questions] == [StopVerdict.YES] * 3
 
     tell(4, story, nodes=3, settings=SETTINGS)
+
+
+@pytest.mark.long
+def test_a_snapshot_from_before_the_conversion_is_replaced() -> None:
+    async def story(world: TieredWorld) -> None:
+        member = world.cluster.members[1]
+
+        def start() -> int:
+            return member.node.services.records.partitions.find(TIER_TOPIC, index).log.log_start_offset
+
+        await fill(world)
+        index = home_of(world.leader.topic_id, 0)
+        with patch.multiple(condensing, LEAST_RECORDS=5, _FOR_EACH=1):
+            await asyncio.sleep(3)
+        before = start()
+        member.config["sprawl.tier.page.segments"] = "12"
+        member.restart()
+        with patch.multiple(condensing, LEAST_RECORDS=5, _FOR_EACH=1):
+            await asyncio.sleep(10)
+        assert start() > before > 0
+
+    tell(5, story, settings=SETTINGS | {"sprawl.tier.page.segments": "0"})
