@@ -443,3 +443,13 @@ async def test_recovery_completes_interrupted_segment_replacement(disk: Disk, in
         assert not log.index.swaps()
         assert await contents(log) == newest(pairs, until)
     assert not list((disk.path / "orders-0").glob("*.cleaned"))
+
+
+async def test_records_that_take_the_place_of_compacted_ones_are_compacted_too(disk: Disk) -> None:
+    async with small(disk) as log:
+        for _ in range(2):
+            await log.truncation.truncate_to(0)
+            put(log, [(b"key", b"erased"), (b"key", None)])
+            log.roll()
+            assert await compact(log)
+            assert await contents(log) == {1: (b"key", None)}
