@@ -27,7 +27,7 @@ from sprawl.intelligence.balancer.move_journal import BalancerMove, MoveJournal
 from sprawl.intelligence.balancer.moves import Goal, MoveKind
 from sprawl.intelligence.balancer.projection import Expected, Outlook
 from sprawl.intelligence.balancer.survey import NodeFacts, survey
-from sprawl.intelligence.forecast.grid import Array, Grid
+from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid
 from sprawl.intelligence.forecast.online import Online
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import BrokerImage, MetadataImage, PartitionImage, TopicImage
@@ -82,7 +82,7 @@ def play(seed: int) -> Morning:
 
 def foreseen(online: Online, step: int, load: Array) -> Expected:
     forecast = online.step(load, float(step * GRID.step_seconds), None)
-    return Expected(forecast.median, np.maximum(forecast.upper, forecast.median))
+    return Expected(forecast.median[MAIN_HORIZONS], np.maximum(forecast.upper, forecast.median)[MAIN_HORIZONS])
 
 
 def outlook_of(image: MetadataImage, step: int, load: Array, expected: Expected) -> Outlook:

@@ -321,7 +321,7 @@ def test_the_overview_names_the_next_hotspot_with_chart_and_record(page: Browser
         page.open(f"{url}/console/#/")
         page.shows("clicks.placed-3 gets hot in about 10 min (85% sure)")
         page.shows("7 foreseen, 5 missed, 4 false")
-        page.find("[aria-label^='Load of clicks.placed-3'] canvas")
+        page.find("[aria-label^='Traffic of clicks.placed-3'] canvas")
         page.shows("Noticed by")
 
 

@@ -23,7 +23,6 @@ from sprawl.contract.balancer import (
 )
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.fields import Spec
-from sprawl.contract.hotspots import HOTSPOTS, ClusterHotspots
 
 
 class BalancerRoutes(HttpRoutes):
@@ -72,8 +71,3 @@ class ForecastRoutes(HttpRoutes):
     ) -> ClusterForecast:
         """Present load of the busiest partitions, and their expected load in 5, 15 and 30 minutes."""
         return await self._cluster.calls.ask_controller(FORECAST, RowLimit(limit), call.caller)
-
-    @route("GET", "/v1/hotspots")
-    async def list_hotspots(self, call: ApiCall) -> ClusterHotspots:
-        """Partitions that are hot or will be within half an hour, and the record of earlier warnings."""
-        return await self._cluster.calls.ask_controller(HOTSPOTS, NoQuery(), call.caller)

@@ -39,7 +39,7 @@ from sprawl.routing.leader_hints import LeaderHints
 from sprawl.routing.old_rights import OldRights
 from sprawl.routing.router import NearestReplica, Router
 from sprawl.runtime import Clock
-from sprawl.security.access import Authorizer, Operation, topic
+from sprawl.security.access import NODE, Authorizer, Operation, topic
 from sprawl.wire.dispatch import Later, RequestContext
 from sprawl.wire.memory import INITIAL_WINDOW, AnswerMemory
 from sprawl_protocol.api import ApiKey
@@ -219,6 +219,14 @@ class ConsumerFetch(PendingFetch):
             else:  # a former leader may lack the newest offsets, and the consumer would reset its position
                 error = ErrorCode.NOT_LEADER_OR_FOLLOWER
         super().refuse(wanted, error)
+
+    def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        """Leaves the nodes' own reads out of the partition's traffic, so that a query makes no hotspot."""
+        if self.context.principal.kind != NODE:
+            partition.bytes_out += size
+            partition.reads += is_first
+            if partition.tally is not None:
+                partition.tally.add(self.context, size, writes=False)
 
     def new_slow_reads(self) -> SlowReads:
         node, context = self.node, self.context

@@ -218,6 +218,8 @@ class ProduceHandlers(ApiHandlers):
                         records += header.record_count
                         size += header.size
                         appended = self._append(context, request, partition, batch, header)
+                        if partition.tally is not None:
+                            partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
                     answer.refuse_batch(error)
                     name = topic_data.name or self._router.topic_name("", topic_data.topic_id)

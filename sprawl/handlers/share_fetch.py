@@ -306,6 +306,8 @@ class ShareFetchHandlers(ApiHandlers):
                 fetched[partition] = delivered
                 records.add(delivered.size)
                 share.partition.gave(delivered.size)
+                if share.partition.tally is not None:
+                    share.partition.tally.add(context, delivered.size, writes=False)
                 max_records -= delivered.records
                 max_bytes -= delivered.counted
 

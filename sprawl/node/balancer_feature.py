@@ -15,7 +15,7 @@ from sprawl.contract.balancer import (
     RECENT_LOAD,
     UNDO_MOVES,
 )
-from sprawl.contract.hotspots import HOTSPOTS
+from sprawl.contract.hotspots import HOT_SAMPLES, HOTSPOTS
 from sprawl.contract.topics import GROW_TOPICS
 from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.healing.growth_orders import GrowthOrders
@@ -24,6 +24,7 @@ from sprawl.healing.healing_service import HealingService
 from sprawl.intelligence.balancer.orders import Orders
 from sprawl.intelligence.balancer.service import BalancerService
 from sprawl.intelligence.hotspot_queries import HotspotQueries
+from sprawl.intelligence.hotspot_samples import HotspotSampler
 from sprawl.intelligence.load.hottest import ForecastQueries
 from sprawl.intelligence.load.meter import SPAN_SECONDS
 from sprawl.intelligence.load.recent import RecentLoad
@@ -80,6 +81,7 @@ class BalancerFeature(NodeFeature):
         metadata.calls.serve(FORECAST, ForecastQueries(monitor, node.image, metadata.authorizer).forecast)
         hotspots = HotspotQueries(monitor, orders, node.image, node.present, runtime, metadata.authorizer)
         metadata.calls.serve(HOTSPOTS, hotspots.hotspots)
+        metadata.calls.serve(HOT_SAMPLES, HotspotSampler(records.partitions.find, runtime, metadata.authorizer).samples)
 
     def _new_healing(self) -> Healing:
         config = self._config

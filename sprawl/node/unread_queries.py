@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
@@ -30,15 +28,14 @@ from sprawl.contract.unread import (
 )
 from sprawl.groups.health.countdown import retention_facts
 from sprawl.partitions.partition import Partition
-from sprawl.reading.batches import StoredBatches
-from sprawl.reading.budget import ReadBudget
+from sprawl.reading.key_sample import frequent_keys, key_text
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.storage.log_retention import awaited_from, wait_of
 from sprawl.transactions.coordinator import TransactionCoordinator
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.records import Record, headers
+from sprawl_protocol.records import headers
 
 if TYPE_CHECKING:
     from sprawl.tiers.catalog import Entry
@@ -46,12 +43,6 @@ if TYPE_CHECKING:
 log: Final = logging.getLogger("sprawl.handlers.unread_queries")  # the released name
 
 _READ_BYTES: Final = 16 * 1024
-_SAMPLE_RECORDS: Final = 500
-_SAMPLE_BYTES: Final = 256 * 1024
-_SAMPLE_CONTENT_BYTES: Final = 8 * 1024 * 1024
-"""Limit for a batch of the sample once it is decompressed."""
-_FEWEST_SAMPLED: Final = 20
-_KEY_BYTES: Final = 100
 _PAGE_SECONDS: Final = 0.5
 _QUESTIONS_PER_TURN: Final = 16
 
@@ -159,11 +150,8 @@ class UnreadQueries:
 
     async def _keys(self, partition: Partition) -> KeySample:
         """Raises `ApiError`, `ProtocolError`."""
-        end = partition.high_watermark
-        offset = max(end - _SAMPLE_RECORDS, partition.log.log_start_offset)
-        read = await partition.read(offset, _SAMPLE_BYTES, end, minimum_one=True)
-        sample: KeySample = await self._runtime.in_thread(partial(most_frequent_key, b"".join(read.buffers)))
-        return sample
+        keys = await frequent_keys(partition, self._runtime.in_thread)
+        return KeySample(key_text(keys[0].key), keys[0].records_share) if keys else KeySample(None, 0.0)
 
 
 def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:
@@ -189,15 +177,3 @@ async def _next_record(partition: Partition, offset: int) -> NextRecord:
             time_ms = header.max_timestamp if header.log_append_time else header.base_timestamp
             return NextRecord(max(header.base_offset, offset), time_ms, markers_until)
     return NextRecord(max(read.next_offset, offset), None, markers_until)
-
-
-def most_frequent_key(batches: bytes) -> KeySample:
-    """Raises `ProtocolError`."""
-    budget = ReadBudget(_SAMPLE_CONTENT_BYTES, _SAMPLE_RECORDS)
-    records = (record for record in budget.fitting(StoredBatches(batches).records()) if isinstance(record, Record))
-    keys = [None if record.key is None else bytes(record.key) for record in records]
-    counts = Counter(key for key in keys if key is not None)
-    if len(keys) < _FEWEST_SAMPLED or not counts:
-        return KeySample(None, 0.0)
-    [(key, count)] = counts.most_common(1)
-    return KeySample(key[:_KEY_BYTES].decode(errors="backslashreplace"), count / len(keys))

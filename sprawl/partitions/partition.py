@@ -12,6 +12,7 @@ from typing import NoReturn
 
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.image import PartitionImage
+from sprawl.partitions.client_tally import PartitionTally
 from sprawl.partitions.reader_notes import ReaderNotes
 from sprawl.partitions.rejected_batches import RejectedBatches
 from sprawl.partitions.replica import Replica
@@ -53,6 +54,8 @@ class Partition:
         """Appends of producers since this object was made."""
         self.reads = self.bytes_out = 0
         """Answers to fetches since then, and their bytes."""
+        self.tally: PartitionTally | None = None
+        """Set while the clients of a hotspot are sampled."""
         self.latest_producer = 0
         """Id of the connection that the latest request with a single batch came by. 0: none yet."""
         self.trimmed_until = 0

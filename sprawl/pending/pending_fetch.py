@@ -105,6 +105,9 @@ class PendingFetch(Later):
         raise NotImplementedError
 
     def count_slow_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
+        self.count_read(partition, size, is_first=is_first)
+
+    def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
         partition.bytes_out += size
         partition.reads += is_first
 
@@ -240,8 +243,7 @@ class PendingFetch(Later):
         size = len(records)
         self.size += size
         wanted.topic.traffic.bytes_out += size
-        partition.bytes_out += size
-        partition.reads += 1
+        self.count_read(partition, size, is_first=True)
         return None
 
     async def read_slowly(self, wanted: Wanted, partition: Partition, until: int, max_bytes: int) -> None:

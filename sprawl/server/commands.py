@@ -222,10 +222,11 @@ def demo(
     port: Annotated[
         int, typer.Option(help="First of four ports for Kafka clients; HTTP is 552 above.", min=1, max=64_000)
     ] = 9092,
+    keep: Annotated[bool, typer.Option("--keep", help="Keep the cluster running at the end, until Ctrl-C.")] = False,
 ) -> None:
     """Run three nodes with a small shop's traffic, and explain what they do. Takes up to ten minutes.
 
-    Shows the tiers, a hotspot that LightGBM foresees, a move, a node that joins and one that is killed. Uses a
+    Shows the tiers, a hot key, foreseen hotspots, a move, a node that joins and one that is killed. Uses a
     temporary directory, and removes it at the end or after Ctrl-C.
 
     Example: `sprawl demo`
@@ -235,7 +236,7 @@ def demo(
     from sprawl.server.demo.story import DemoError
 
     try:
-        is_complete = run_demo(port, typer.echo)
+        is_complete = run_demo(port, typer.echo, keep=keep)
     except (DemoError, ClusterRefusedError, ConfigError, OSError) as problem:
         fail(f"the demo has failed: {problem}", FAILED)
     typer.echo("\nThe nodes are stopped, and their directory is removed. `sprawl start` runs a broker of your own.")

@@ -18,6 +18,7 @@ from sprawl.api.diagnosis import AlertRoutes, DiagnosisRoutes
 from sprawl.api.group_pauses import PauseRoutes
 from sprawl.api.groups import GroupRoutes
 from sprawl.api.histories import HistoryRoutes
+from sprawl.api.hotspots import HotspotRoutes
 from sprawl.api.http_logins import HttpLogins
 from sprawl.api.keys import KeyRoutes
 from sprawl.api.links import LinkRoutes
@@ -45,6 +46,7 @@ ROUTES: Final = (
     ClusterRoutes,
     BalancerRoutes,
     ForecastRoutes,
+    HotspotRoutes,
     TopicRoutes,
     DeletedTopicRoutes,
     TopicActivityRoutes,

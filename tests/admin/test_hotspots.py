@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec import convert
@@ -11,6 +12,7 @@ from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import hotspots
+from sprawl.admin.tui.views.hotspots import HotspotsView
 from sprawl.admin.tui.views.pulse import hotspot_notes
 from sprawl.contract.gossip import GossipFinding
 from sprawl.contract.hotspots import ClusterHotspots
@@ -29,16 +31,22 @@ def admin(*words: str) -> str:
 
 def test_wording_of_a_hotspot_with_its_chart_and_record(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(hotspots, "ask", lambda *_, **__: ANSWER)
-    line, _, _, actual, _, expected, _, _, record = admin("hotspots", "-b", "127.0.0.1:1", "-o", "table").splitlines()
-    assert line == (
-        "clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s, as yesterday at this time, "
-        "by LightGBM (trained on this cluster); node 1's load will be 91%; proposed: move the leader of "
-        "clicks.placed-3 from node 1 to 4 (`sprawl-admin balancer apply`)"
-    )
-    assert actual.endswith("▂|")
-    assert expected.endswith(" |▂▆▇")
-    assert record.startswith("record: 7 foreseen, 5 missed, 4 false, 1 open since 2026-06-19")
-    assert [note.text for note in hotspot_notes(ANSWER)] == [line, record.removeprefix("record: ")]
+    lines = [" ".join(line.split()) for line in admin("hotspots", "-b", "127.0.0.1:1", "-o", "table").splitlines()]
+    assert lines[2] == "orders.placed-1 now 4.0 MB/s - tenant-42 90% shop-7 96% writes"
+    assert "forecast: as yesterday at this time, by LightGBM (trained on this cluster)" in lines
+    assert "producers: shop-7 (User:shop at 10.0.4.7) 96%" in lines
+    assert "expected |▂▃▆▇▇▆" in lines
+    assert lines[-1].startswith("record: 7 foreseen, 5 missed, 4 false, 1 open since 2026-06-19")
+    assert ANSWER.summary.startswith("clicks.placed-3 gets hot in about 10 min (85% sure): from 2.0 MB/s to 9.1 MB/s")
+    assert hotspot_notes(ANSWER)[0].text.endswith("UTC (85%), orders.placed-1 now; see :hotspots")
+
+
+async def test_screen_has_a_heat_map_that_continues_into_the_forecast() -> None:
+    content = await HotspotsView().look(AsyncMock(get=AsyncMock(return_value=ANSWER)))
+    sale, keyed, *calm = content.rows
+    assert sale.cells[1] == "░" * 12 + "|░░████"
+    assert keyed.cells[-3:] == ("tenant-42 90%", "shop-7 96%", "writes")
+    assert [len(row.cells) for row in calm] == [len(HotspotsView.columns)] * 3
 
 
 def test_young_node_says_why_it_has_no_forecast_and_where_its_bytes_are() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from itertools import pairwise
 
 import numpy as np
 import pytest
@@ -13,7 +14,8 @@ from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, tuned
 from sprawl.intelligence.forecast.features import ahead, look_back, names, topic_context
 from sprawl.intelligence.forecast.grid import Array, Grid, Integers, SeriesRings, filled
-from sprawl.intelligence.forecast.judge import Answers, Calibration, ForecastSource, Judge, Selection
+from sprawl.intelligence.forecast.judge import Answers, Calibration, ForecastSource, Judge, LoadForecast, Selection
+from sprawl.intelligence.forecast.online import Online, Whose
 
 GRID = Grid()
 NAN = float("nan")
@@ -73,9 +75,9 @@ def test_baselines_expect_what_they_are_named_after() -> None:
     rows = {candidate: number for number, candidate in enumerate(CANDIDATES)}
     found = {(each.kind, each.setting): expected[number, :, 0] for each, number in rows.items()}
     now = 9.0
-    assert list(found[BaselineKind.LAST, ""]) == [now, now, now]
+    assert list(found[BaselineKind.LAST, ""]) == [now] * 6
     assert list(found[BaselineKind.SEASONAL, "day"]) == [now + horizon for horizon in GRID.horizons]
-    assert list(found[BaselineKind.MEDIAN, "of 5"]) == [7, 7, 7]
+    assert list(found[BaselineKind.MEDIAN, "of 5"]) == [7] * 6
     rise = list(found[BaselineKind.HOLT_WINTERS, "alpha 0.6 gamma 0.3"])
     assert now < rise[0] < rise[1] < rise[2], "yesterday it rose at this time"
 
@@ -146,8 +148,8 @@ def test_shipped_model_smooths_noise_and_knows_its_bounds() -> None:
     window, came = values[:, : shipped.WINDOW].copy(), values[:, -1]
     window[:, : -GRID.hour] = NAN
     median, spread = shipped.forecast(shipped.load(), window)
-    assert np.abs(median[1] - came).mean() < 0.9 * np.abs(window[:, -1] - came).mean()
-    assert 0.8 < np.mean(came <= median[1] + spread[1]) < 0.97
+    assert np.abs(median[2] - came).mean() < 0.9 * np.abs(window[:, -1] - came).mean()
+    assert 0.8 < np.mean(came <= median[2] + spread[2]) < 0.97
     np.testing.assert_allclose(shipped.forecast(shipped.load(), window * 1024)[0], median * 1024, rtol=1e-6)
 
 
@@ -169,21 +171,58 @@ def test_forecast_of_integer_series_is_rounded() -> None:
 
 def test_without_a_model_the_baseline_serves() -> None:
     judge = Judge(1, 1, GRID)
-    nothing = np.full((3, 1), NAN)
-    forecast = judge.step(np.array([4.0]), Answers(np.full((3, 1, 1), 4.0), nothing, np.zeros((3, 1)), np.ones(1)))
-    np.testing.assert_array_equal(forecast.median, np.full((3, 1), 4.0))
+    nothing = np.full((6, 1), NAN)
+    forecast = judge.step(np.array([4.0]), Answers(np.full((6, 1, 1), 4.0), nothing, np.zeros((6, 1)), np.ones(1)))
+    np.testing.assert_array_equal(forecast.median, np.full((6, 1), 4.0))
     assert (forecast.source == ForecastSource.BASELINE).all()
 
 
 def test_nothing_is_judged_before_its_time() -> None:
     """A forecast for half an hour ahead must not be compared with the load in five minutes."""
     judge = Judge(1, 2, GRID)
-    answers = Answers(np.tile(np.array([[1.0], [9.0]]), (3, 1, 1)), np.full((3, 1), NAN), np.zeros((3, 1)), np.ones(1))
+    answers = Answers(np.tile(np.array([[1.0], [9.0]]), (6, 1, 1)), np.full((6, 1), NAN), np.zeros((6, 1)), np.ones(1))
     best = [judge.step(np.array([9.0]), answers).baseline[:, 0].tolist() for _ in range(7)]
-    assert best[0] == [0, 0, 0]
-    assert best[1] == [1, 0, 0]
-    assert best[3] == [1, 1, 0]
-    assert best[6] == [1, 1, 1]
+    assert best == [[1] * step + [0] * (6 - step) for step in range(7)]
+
+
+def after_a_calm_day(values: list[float], *, shipped_knows: bool) -> list[LoadForecast]:
+    """The cluster's own model has been the best, and goes on to expect 100."""
+    judge, forecasts, ones = Judge(1, 1, GRID), [], np.ones((6, 1))
+    traffic = [*[100.5] * GRID.day, *values]
+    for came, coming in pairwise([*traffic, values[-1]]):
+        from_shipped = ones * (5 + (coming if shipped_knows else 100))
+        answers = Answers(ones[:, None] * 90, ones * 100, ones * 2, np.zeros(1) + 0.01, None, from_shipped, ones * 2)
+        forecasts.append(judge.step(np.array([came]), answers))
+    return forecasts[GRID.day :]
+
+
+def test_better_source_takes_over_after_two_misses_in_one_direction() -> None:
+    first, second = after_a_calm_day([130, 160], shipped_knows=True)
+    assert (first.source == ForecastSource.MODEL).all()
+    assert (second.source == ForecastSource.SHIPPED).all()
+    assert (after_a_calm_day([130, 70], shipped_knows=True)[1].source == ForecastSource.MODEL).all()
+
+
+def test_bounds_widen_after_two_misses_and_narrow_again() -> None:
+    first, second, *_, last = after_a_calm_day([150, 150, *[100.5] * 24], shipped_knows=False)
+    assert first.upper.max() < 105
+    assert second.upper.min() > 145
+    assert last.upper.max() < 105
+
+
+def test_past_that_is_read_at_once_gives_the_forecast_of_single_steps() -> None:
+    values = waves(3, 20)
+    values[0, :7] = values[1, 12] = NAN
+    at_once, singly = (Online(3, GRID, shipped.load()) for _ in range(2))
+    at_once.warm(values, range(20))
+    for step in values.T:
+        singly.step(step, 0.0, None)
+    assert at_once.errors()[Whose.MODEL] == pytest.approx(singly.errors()[Whose.MODEL], rel=0.01)
+
+
+def test_shipped_model_expects_a_launch_to_go_on() -> None:
+    window = np.array([[NAN] * (shipped.WINDOW - 4) + [21, 39, 75, 146]])
+    assert shipped.forecast(shipped.load(), window)[0][-1, 0] > 2 * 146
 
 
 @pytest.mark.parametrize("promise", [0.0, 5.0], ids=["too low", "too high"])
@@ -239,7 +278,7 @@ def logs_of(series: Array, steps: Integers, times: float = 1.0) -> sums.Logs:
 
 
 def test_a_weighted_sum_smooths_counts_better_than_a_rolling_median() -> None:
-    every, horizon = [counts(4, seed) for seed in range(5, 10)], GRID.horizons[1]
+    every, horizon = [counts(4, seed) for seed in range(5, 10)], GRID.horizons[2]
     learnt, judged = np.arange(100, 800), np.arange(850, 4 * GRID.day - horizon)
     rows = []
     for series in every:
@@ -286,8 +325,8 @@ def test_the_weights_of_the_sum_are_kept_with_the_trees() -> None:
 
 
 def test_where_the_sum_knows_nothing_the_baseline_serves() -> None:
-    judge, nothing = Judge(1, 1, GRID), np.full((3, 1), NAN)
-    answers = Answers(np.full((3, 1, 1), 7.5), np.full((3, 1), 1.5), np.zeros((3, 1)), np.ones(1), nothing)
+    judge, nothing = Judge(1, 1, GRID), np.full((6, 1), NAN)
+    answers = Answers(np.full((6, 1, 1), 7.5), np.full((6, 1), 1.5), np.zeros((6, 1)), np.ones(1), nothing)
     for _ in range(GRID.day):
         forecast = judge.step(np.array([7.5]), answers)
     assert np.isfinite(forecast.median).all()

@@ -7,17 +7,26 @@ import pytest
 from msgspec import convert
 
 from sprawl.contract.balancer import BalancerState, MoveRow, WaitingPlan
-from sprawl.contract.hotspots import HotspotReason, HotspotRecord, LoadMeasure, NodePeak
+from sprawl.contract.hotspots import (
+    Hotspot,
+    HotspotReason,
+    HotspotRecord,
+    HotspotSource,
+    LoadMeasure,
+    LoadRise,
+    NodePeak,
+)
 from sprawl.intelligence import hotspot_texts as texts
 from sprawl.intelligence.forecast import hotspots
+from sprawl.intelligence.forecast.courses import EndedWarnings
 from sprawl.intelligence.forecast.grid import Grid
 from sprawl.intelligence.forecast.hotspots import WarningLedger
 from sprawl.intelligence.forecast.messages import Expectation, HotspotFindings
-from sprawl.intelligence.hotspot_queries import expected_peaks
+from sprawl.intelligence.hotspot_ranking import expected_peaks, far_above, ranked
 from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.present import Present, looking_ahead
 from sprawl.intelligence.load.report import pack, parse
-from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, begun, foresee, tell
+from tests.intelligence.test_forecaster import BEGIN, DAY, TOPIC, Load, begun, foresee, report, tell
 from tests.intelligence.test_load import image
 
 GRID = Grid()
@@ -79,7 +88,7 @@ def test_only_a_rise_among_the_busiest_and_above_the_least_load_is_hot() -> None
 
 def test_the_busiest_partition_can_get_a_warning_too() -> None:
     past = np.tile(np.array([[100.0], [10.0]]), 13)
-    median = np.array([[100.0, 10.0], [300.0, 10.0], [300.0, 10.0]])
+    median = np.array([[100.0, 10.0], *[[300.0, 10.0]] * 5])
     chance = hotspots.chance_soon(hotspots.chances(past, median, 1.1 * median, GRID))
     np.testing.assert_allclose(chance, [0.9, 0.0], atol=0.01)
 
@@ -90,7 +99,7 @@ def test_the_busiest_partition_can_get_a_warning_too() -> None:
 )
 def test_reason_names_the_period_of_a_job(period: int, reason: HotspotReason) -> None:
     week = np.where((np.arange(GRID.history) - GRID.history - 1) % period < 2, 500.0, 10.0)
-    assert hotspots.onset(week, np.array([0.0, 0.9, 0.0]), GRID) == (2, reason)
+    assert hotspots.onset(week, np.array([0.0, 0.9, 0.9, 0.0, 0.0, 0.0]), GRID) == (2, reason)
 
 
 def test_ledger_counts_missed_hotspots_once_and_warnings_that_fail() -> None:
@@ -129,3 +138,52 @@ def test_wording_of_proposals() -> None:
     assert texts.proposal("orders-2", 3, NodePeak(0.5), calm, [move], 3_600_000).endswith("50%; no move is needed")
     assert "add a node" in texts.proposal("orders-2", 1, NodePeak(0.1, 1.2), None, [], 0)
     assert texts.proposal("orders-2", 1, NodePeak(), calm, [], 0).endswith("unknown; no move is proposed")
+
+
+def ranking(load: Load, steps: int, partitions: int, network_bytes: int = 0) -> list[Hotspot]:
+    """Returns the hotspots of one node after so many steps."""
+    forecaster, present, now = begun(), Present(), BEGIN + 5 * steps
+    tell(forecaster, range(BEGIN - 5, now, 5), partitions, load)
+    expected, cluster = foresee(forecaster, now), image(*[1] * partitions)
+    present.take(parse(report(1, now - 1, {index: load(now - 5, index) for index in range(partitions)})))
+    return ranked(present.outlook(now * 60_000, cluster), expected, cluster, network_bytes)
+
+
+def test_growth_of_twenty_minutes_is_continued_ranked_by_harm_and_told_as_a_time() -> None:
+    def load(minute: int, partition: int) -> float:
+        return 3000 + (minute - BEGIN + 10) * {1: 600, 8: 5000}.get(partition, 0)
+
+    large, small = ranking(load, 4, 10, network_bytes=1_000_000)
+    assert (large.partition, small.partition) == (8, 1)
+    assert large.course.source is HotspotSource.SHIPPED
+    assert large.course.ahead[-1].median == pytest.approx(load(BEGIN + 45, 8), rel=0.3)
+    minutes = (1_000_000 - sum(load(BEGIN + 15, partition) for partition in range(10))) / 5600
+    assert large.leader_peak.full_at is not None
+    assert large.leader_peak.full_at / 60_000 - BEGIN - 20 == pytest.approx(minutes, rel=0.25)
+
+
+@pytest.mark.long
+def test_short_jobs_are_named_in_each_step_of_the_half_hour() -> None:
+    jobs = ranking(lambda minute, index: 1e5 if (minute - BEGIN) % 90 == 5 * index else 5e3, 72, 10, 200_000)
+    assert {job.partition: (job.rise.at, job.peak_at) for job in jobs} == {
+        index: ((BEGIN + 360 + 5 * index) * 60_000,) * 2 for index in range(6)
+    }
+    assert jobs[0].leader_peak.full_at is None
+
+
+@pytest.mark.parametrize(
+    ("rates", "hot"),
+    [([50, 55, 45], []), ([900], []), ([9, 0, 0], []), ([90, 10], [0]), ([5, 450, 5, 450], [1, 3])],
+)
+def test_partitions_far_above_their_topic_are_hot(rates: list[float], hot: list[int]) -> None:
+    by_key = {(TOPIC, index): rate for index, rate in enumerate(rates)}
+    assert [index for (_, index), _ in far_above(by_key, least=10)] == hot
+
+
+def test_warning_that_ends_without_its_hotspot_is_kept_for_half_an_hour() -> None:
+    warning = LoadRise(at=3 * STEP, chance=0.8, reason=HotspotReason.RISING, usual=1, peak=2)
+    hot = LoadRise(at=0, chance=None, reason=None, usual=1, peak=2)
+    warnings, right, wrong = EndedWarnings(), (TOPIC, 0), (TOPIC, 1)
+    assert warnings.step(0, {right: warning, wrong: warning}) == []
+    assert warnings.step(STEP, {right: hot}) == warnings.step(6 * STEP, {}) == [(wrong, 3 * STEP, STEP)]
+    assert warnings.step(7 * STEP, {}) == []

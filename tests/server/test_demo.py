@@ -47,6 +47,12 @@ def test_invented_past_makes_the_forecaster_expect_the_sale_at_its_time() -> Non
     )
 
 
+def test_demo_names_a_missing_library_before_it_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "lightgbm", None)
+    with pytest.raises(DemoError, match=r"libgomp.*libomp"):
+        run_demo(demo_port(), pytest.fail)
+
+
 def test_demo_leaves_another_broker_on_its_port_alone() -> None:
     port = demo_port()
     with socket.create_server((HOST, port + 1)), pytest.raises(DemoError, match=f":{port + 1} is in use"):

@@ -132,9 +132,11 @@ def test_trees_are_judged_by_what_they_said_not_by_what_was_followed_instead() -
     """Otherwise a model that was replaced would return because of its substitute's errors."""
     steps = 8 * GRID.day  # the model would return on the seventh day
     values = np.full((1, steps), 10.25)
-    simple, said = np.full((3, len(BaselineKind), 1, steps), 11.25), np.full((3, 1, steps), 11.75)
+    simple, said = np.full((6, len(BaselineKind), 1, steps), 11.25), np.full((6, 1, steps), 11.75)
     spread, scale = np.zeros(said.shape), np.ones((1, steps))
-    _, source = rolling._judge(trace_of(values), simple, said, spread, scale, GRID.day, said.copy(), said.copy())
+    _, source = rolling._judge(
+        trace_of(values), simple, said, spread, scale, GRID.day, said.copy(), np.stack([said, spread])
+    )
     assert (source[:, 0, 3 * GRID.day :] == Followed.BASELINE).all()
 
 
@@ -220,7 +222,7 @@ def test_hotspot_recall_is_high_for_right_forecast_and_low_for_current_load() ->
     for start in range(20, 1150, 25):
         load[rng.integers(9, 45), start : start + 12] *= 3
     came = np.stack([np.roll(load, -horizon, axis=1) for horizon in GRID.horizons])
-    seeing, blind = (hotspots.judge(load, said, said, GRID) for said in (came, np.stack([load] * 3)))
+    seeing, blind = (hotspots.judge(load, said, said, GRID) for said in (came, np.stack([load] * 6)))
     assert seeing is not None
     assert blind is not None
     assert seeing.events > 20

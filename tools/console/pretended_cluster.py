@@ -24,7 +24,12 @@ from sprawl.contract.balancer import BalancerState
 from sprawl.contract.diagnosis import Level
 from sprawl.contract.hotspots import (
     ClusterHotspots,
+    CourseOfPartition,
+    ForecastStep,
+    HotClient,
+    HotKey,
     Hotspot,
+    HotspotCause,
     HotspotReason,
     HotspotRecord,
     HotspotSource,
@@ -544,23 +549,26 @@ class PretendedCluster:
 
     def _hotspots(self) -> Any:
         at = self.now // 300_000 * 300_000
-        actual = [round(2e6 * (1 + 0.12 * math.sin(step / 4) + 0.05 * math.sin(step * 2.1))) for step in range(36)]
-        said = [round(2e6 * (1 + 0.11 * math.sin(step / 4))) for step in range(36)]
-        course = LoadCourse(
-            LoadMeasure.BYTES,
-            HotspotSource.TRAINED,
-            [at + step * 300_000 for step in (*range(-36, 1), 2, 5)],
-            [*actual, None, None, None],
-            [*said, None, None, None],
-            [*[None] * 35, actual[-1], 2.3e6, 8.4e6, 9.1e6],
-            [*[None] * 35, actual[-1], 2.7e6, 9.8e6, 11.2e6],
-        )
+        course = _course(at, 2e6, [2.3e6, 2.4e6, 8.4e6, 9.1e6, 8.8e6, 8.1e6])
         rise = LoadRise(at=self.now + 600_000, chance=0.85, reason=HotspotReason.YESTERDAY, usual=2e6, peak=9.1e6)
         balancer = msgspec.convert(self._balancer(), BalancerState)
         proposal = hotspot_texts.proposal("clicks.placed-3", 1, NodePeak(0.91), balancer, [], self.now)
-        text = f"{hotspot_texts.hotspot_line('clicks.placed-3', course, rise, self.now)}; {proposal}"
-        hotspot = Hotspot("clicks.placed", 3, course, rise, 1, NodePeak(0.91), proposal, text)
-        return to_builtins(ClusterHotspots(text, at, [hotspot], None, HotspotRecord(at - 86_400_000, 7, 5, 4, 1)))
+        sale = Hotspot("clicks.placed", 3, course, rise, 1, NodePeak(0.91), proposal, "", peak_at=at + 900_000)
+        steady = LoadRise(at=at, chance=None, reason=None, usual=4e6, peak=4e6)
+        proposal = hotspot_texts.proposal("orders.placed-1", 2, NodePeak(0.4), balancer, [], self.now)
+        keyed = Hotspot("orders.placed", 1, _course(at, 4e6, [4e6] * 6), steady, 2, NodePeak(0.4), proposal, "")
+        shop = HotClient("shop-7", "User:shop", "10.0.4.7", writes=True, share=0.96)
+        keyed.cause = HotspotCause(3.0, 1e6, 1e6, "writes", [HotKey("tenant-42", 0.9)], [shop], "")
+        keyed.cause.advice = hotspot_texts.advice(keyed, keyed.cause)
+        keyed.topic_share = 0.71
+        sale.no_cause = "not hot yet"
+        for hotspot in (sale, keyed):
+            hotspot.traffic = hotspot.rise.usual
+            hotspot.text = f"{hotspot_texts.hotspot_line(hotspot, self.now)}; {hotspot.proposal}"
+        heat = [CourseOfPartition(row.topic, row.partition, row.course) for row in (sale, keyed)]
+        heat += [CourseOfPartition("clicks.placed", index, _course(at, 8e5, [8e5] * 6)) for index in range(3)]
+        record = HotspotRecord(at - 86_400_000, 7, 5, 4, 1)
+        return to_builtins(ClusterHotspots(sale.text, at, [sale, keyed], None, record, heat=heat))
 
     def _forecast(self, limit: str = "20") -> Any:
         return {
@@ -586,6 +594,22 @@ class PretendedCluster:
                 for at in range(min(int(limit), 10))
             ],
         }
+
+
+def _course(at: int, usual: float, medians: list[float]) -> LoadCourse:
+    actual = [round(usual * (1 + 0.12 * math.sin(step / 4) + 0.05 * math.sin(step * 2.1))) for step in range(36)]
+    said = [round(usual * (1 + 0.11 * math.sin(step / 4))) for step in range(36)]
+    source, main = HotspotSource.TRAINED, (0, 2, 5)
+    return LoadCourse(
+        LoadMeasure.BYTES,
+        source,
+        [at + step * 300_000 for step in (*range(-36, 0), *main)],
+        [*actual, None, None, None],
+        [*said, None, None, None],
+        [*[None] * 35, actual[-1], *(medians[step] for step in main)],
+        [*[None] * 35, actual[-1], *(1.2 * medians[step] for step in main)],
+        [ForecastStep(at + step * 300_000, median, 1.2 * median, source) for step, median in enumerate(medians)],
+    )
 
 
 def _config(name: str, value: str | None, source: str = "default", *, sensitive: bool = False) -> dict[str, Any]:

@@ -12,7 +12,7 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast.grid import Integers
+from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Integers
 from tools.forecast import contest, rolling, scores
 from tools.forecast.contest import PERFECT, PREDICTIVE, Contest, Stake
 from tools.forecast.groups import SeriesGroup, groups, thinned
@@ -124,7 +124,9 @@ def evaluate(
 
 def _judged(family: TraceFamily, rolled: Rolled, members: Integers, group: SeriesGroup) -> Judged:
     day = group.trace.grid.day
-    found = {name: scores.score(rolled, number, members, day) for number, name in enumerate(HORIZONS)}
+    found = {
+        name: scores.score(rolled, number, members, day) for number, name in zip(MAIN_HORIZONS, HORIZONS, strict=True)
+    }
     return Judged(family, SeriesKind.of(family), {name: each for name, each in found.items() if each is not None})
 
 

@@ -27,7 +27,7 @@ from sprawl.intelligence.balancer.cluster import ClusterArrays
 from sprawl.intelligence.balancer.moves import Goal, MoveKind, PlannedMove
 from sprawl.intelligence.balancer.policy import BalancingPolicy, PolicySettings
 from sprawl.intelligence.balancer.projection import Expected, NodeResource
-from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array, Grid, Integers, filled
+from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid, Integers, filled
 from sprawl.intelligence.load.costs import BATCHES, BYTES_IN, CostFit, CostModel, LoadCosts, NodeMinute, work_from
 from tools.forecast.measured_nodes import MeasuredNodes, PartitionKinds, reported
 
@@ -203,7 +203,7 @@ def run(
             expected = Expected(load[None], load[None])
         else:
             median, upper = traffic.expected[forecast]
-            expected = Expected(median[..., step] / unit, upper[..., step] / unit)
+            expected = Expected(median[MAIN_HORIZONS, :, step] / unit, upper[MAIN_HORIZONS, :, step] / unit)
         resources = {Goal.CPU: reports.resource(world.nodes, carried, load, expected)}
         plan = balancer.plan(float(step * step_seconds), world.cluster, resources, world.busy)
         for move in plan.moves:

@@ -15,7 +15,7 @@ import numpy as np
 
 from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind, Tuning
-from sprawl.intelligence.forecast.grid import Array, Integers
+from sprawl.intelligence.forecast.grid import NEAREST_MAIN, Array, Integers
 from sprawl.intelligence.forecast.judge import Answers, Judge
 from sprawl.intelligence.forecast.learning import GAP, Past, TrainingTrace, joined, rows
 
@@ -74,7 +74,7 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
     first = origins[0]
     simple = np.full((len(horizons), len(BaselineKind), series, steps), np.nan)
     median, spread = np.full(actual.shape, np.nan), np.zeros(actual.shape)
-    summed, from_shipped = median.copy(), median.copy()
+    summed, from_shipped = median.copy(), np.stack([median, spread])
     scale = np.full((series, steps), np.nan)
     learnt = []
     for turn, (origin, end) in enumerate(zip(origins, [*origins[1:], steps], strict=True)):
@@ -92,15 +92,15 @@ def roll(trace: TrainingTrace, effort: Effort, tell: Tell = lambda part: None) -
             scale[each, origin:end] = recent.scale
             if trace.grid == shipped.GRID:
                 day = recent.window[:, -shipped.WINDOW :]
-                from_shipped[:, each, origin:end], spread[:, each, origin:end] = shipped.forecast(shipped.load(), day)
+                from_shipped[:, :, each, origin:end] = shipped.forecast(shipped.load(), day)
             logs, times = sums.look_back(recent, trace.grid), past.times(each, steps_here)
             for number in range(len(horizons) if model is not None else 0):
                 assert model is not None
                 assert model.weights is not None
                 features = sums.ahead(logs, times, horizons[number], trace.grid)
-                summed[number, each, origin:end] = logs.back(features @ model.weights[number])
+                summed[number, each, origin:end] = logs.back(features @ model.weights[NEAREST_MAIN[number]])
                 table = past.table(recent, tuning, each, number, steps_here)
-                low, high = model.quantiles(number, table.features)
+                low, high = model.quantiles(NEAREST_MAIN[number], table.features)
                 median[number, each, origin:end] = np.maximum(table.base + low * recent.scale, 0.0)
                 spread[number, each, origin:end] = (high - low) * recent.scale
         tell(_PREPARED + (_JUDGED - _PREPARED) * (turn + 1) / len(origins))
@@ -135,7 +135,7 @@ def _judge(
     for step in range(max(0, first - trace.grid.week), trace.values.shape[1]):
         model = median[..., step].copy()  # what is followed takes its place, and it is judged later
         answers = Answers(
-            simple[..., step], model, spread[..., step], scale[:, step], summed[..., step], from_shipped[..., step]
+            simple[..., step], model, spread[..., step], scale[:, step], summed[..., step], *from_shipped[..., step]
         )
         forecast = judge.step(trace.values[:, step], answers)
         if step >= first:

@@ -2,7 +2,7 @@
 
 The same traces and the same version of LightGBM give the same file. Each row is a window of a series whose older part
 is hidden, as in a young cluster. Half of the series are sums of two to four others, because a partition carries the
-traffic of many sources.
+traffic of many sources. Generated shapes add what these traces lack (`taught_shapes`).
 """
 
 from __future__ import annotations
@@ -17,20 +17,26 @@ import typer
 from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, trees
-from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, Array, filled
+from sprawl.intelligence.forecast.grid import AHEAD_MINUTES, Array, Integers, filled
 from sprawl.intelligence.forecast.online import Online
-from sprawl.intelligence.forecast.shipped import GRID, WINDOW, LastDay
+from sprawl.intelligence.forecast.shipped import GRID, WINDOW, ShapeFeatures
 from tools.forecast import traces
+from tools.forecast.taught_shapes import TaughtShapes
 from tools.forecast.traces import TraceFamily
 
 LICENSED: Final = ("cloud", "tweets")
 """The families under the MIT licence, which `shipped.LICENSE` names. The model learns from no others."""
-AGES: Final = (2, 3, 4, 6, 12, 24, 36, 100, WINDOW, WINDOW, WINDOW)
+AGES: Final = (2, 3, 4, 5, 7, 12, 24, 36, 72, 150, 330, 450, WINDOW, WINDOW, WINDOW, WINDOW, WINDOW)
 """Known steps of a row, drawn evenly."""
 _SEED: Final = 1
 _ROWS_A_SERIES: Final = 3000
-_ROUNDS: Final = 100
-_LEAVES: Final = 15
+_ROUNDS: Final = 160
+_LEAVES: Final = 40
+_KEPT_LINES: Final = 0.33
+"""The six horizons of a window say much the same, so the trees see only some."""
+_GENERATED_WEIGHT: Final = 0.6
+_HELD_BACK: Final = 6 * GRID.day
+"""Steps at the end of each trace that the model does not learn from, so that they can judge it."""
 _AHEAD: Final = max(GRID.horizons)
 _MEASURED_AGES: Final = (2, GRID.hour, WINDOW)
 _MEASURED_ROWS: Final = 200
@@ -42,17 +48,19 @@ Directory = Annotated[Path, typer.Argument(exists=True, file_okay=False, help="T
 def learn(families: Sequence[TraceFamily], rows_a_series: int = _ROWS_A_SERIES, rounds: int = _ROUNDS) -> trees.Trees:
     rng = np.random.default_rng(_SEED)
     series = [_from_midnight(family, row) for family in families for row in range(len(family.series))]
+    series = [values[: max(len(values) - _HELD_BACK, 3 * GRID.day)] for values in series]
     series += [_sum_of_some(series, rng) for _ in series]
-    tables = [_rows(_windows(values, rows_a_series, rng), rng) for values in series]
-    horizons = [
-        trees.TreeRows(
-            np.vstack([rows.features for rows in horizon]),
-            np.hstack([rows.target for rows in horizon]),
-            np.hstack([rows.weight for rows in horizon]),
-        )
-        for horizon in zip(*tables, strict=True)
-    ]
-    return trees.learn(horizons, rounds, _LEAVES)
+    tables = []
+    for values in series:
+        real, ages = _windows(values, rows_a_series, rng), rng.choice(AGES, rows_a_series)
+        tables.append(_rows(real, ages, rng, is_real=True))
+        tables.append(_rows(TaughtShapes(rng, ages).mixed(real), ages, rng, is_real=False))
+    rows = trees.TreeRows(
+        np.vstack([table.features for table in tables]),
+        np.hstack([table.target for table in tables]),
+        np.hstack([table.weight for table in tables]),
+    )
+    return trees.learn([rows], rounds, _LEAVES)
 
 
 def _from_midnight(family: TraceFamily, row: int) -> Array:
@@ -75,16 +83,18 @@ def _windows(values: Array, count: int, rng: np.random.Generator) -> Array:
     return np.array(windows[rng.integers(len(windows), size=count)])
 
 
-def _rows(windows: Array, rng: np.random.Generator) -> list[trees.TreeRows]:
-    """Returns the rows of each horizon. Their weights make the errors of all series count the same."""
-    hidden = np.arange(WINDOW) < WINDOW - rng.choice(AGES, len(windows))[:, None]
-    day = LastDay.of(np.where(hidden, np.nan, windows[:, :WINDOW]))
-    tables = []
-    for horizon in GRID.horizons:
-        change = windows[:, WINDOW - 1 + horizon] - windows[:, WINDOW - 1]
-        weight = np.minimum(day.scale / (np.abs(change).mean() + 1e-9), 20.0)
-        tables.append(trees.TreeRows(day.features(horizon), np.clip(change / day.scale, -50, 50), weight))
-    return tables
+def _rows(windows: Array, ages: Integers, rng: np.random.Generator, *, is_real: bool) -> trees.TreeRows:
+    """Rows in which much may change weigh more. In a real series, so do rows with much traffic."""
+    hidden = np.arange(WINDOW) < WINDOW - ages[:, None]
+    features = ShapeFeatures.of(np.where(hidden, np.nan, windows[:, :WINDOW]))
+    target = np.clip(features.in_units(windows[:, WINDOW:].T), -20, 20)
+    weight = np.sqrt(features.unit.ravel())
+    if is_real:
+        change = np.ravel(features.unit * (features.now + features.floor))
+        weight = np.minimum(change, 10 * change.mean())
+    mean_weight = 1.0 if is_real else _GENERATED_WEIGHT
+    kept = rng.random(len(target)) < _KEPT_LINES
+    return trees.TreeRows(features.table[kept], target[kept], weight[kept] * mean_weight / weight.mean())
 
 
 @app.command()
@@ -110,7 +120,7 @@ def measure(directory: Directory) -> None:
     ]
     windows = np.vstack([_windows(values, _MEASURED_ROWS, rng) for values in series])
     came = windows[:, WINDOW - 1 + np.array(GRID.horizons)].T
-    typer.echo(f"{len(series)} series; horizons of {HORIZON_MINUTES} minutes")
+    typer.echo(f"{len(series)} series; horizons of {AHEAD_MINUTES} minutes")
     for age in _MEASURED_AGES:
         errors, covered = [], []
         for model in (shipped.load(), None):

@@ -11,10 +11,10 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast import sums, trees
+from sprawl.intelligence.forecast import shipped, sums, trees
 from sprawl.intelligence.forecast.baselines import BaselineKind
 from sprawl.intelligence.forecast.features import ahead, look_back, topic_context
-from sprawl.intelligence.forecast.grid import Array, Grid
+from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, NEAREST_MAIN, Array, Grid
 
 PARTITIONS: Final = 2_000
 _ROWS: Final = 10_000
@@ -51,14 +51,15 @@ def measure(partitions: int = PARTITIONS, rounds: int = trees.ROUNDS) -> Speed:
         drawn = rng.integers(0, partitions, _ROWS)
         target = each[drawn, 0] + rng.normal(size=_ROWS)
         rows.append(trees.TreeRows(each[drawn], target, np.ones(_ROWS), sums.SumRows(summed[drawn], target)))
-    model = trees.learn(rows, rounds)
+    model = trees.learn([rows[number] for number in MAIN_HORIZONS], rounds)
     assert model.weights is not None
     turns = []
     for _ in range(_TURNS):
         cpu, wall = process_time(), perf_counter()
-        for number, (each, summed) in enumerate(features()):
+        for number, (each, summed) in zip(NEAREST_MAIN, features(), strict=True):
             model.quantiles(number, each)
             summed @ model.weights[number]
+        shipped.forecast(shipped.load(), windows[:, -shipped.WINDOW :])
         turns.append((1000 * (process_time() - cpu), 1000 * (perf_counter() - wall)))
     cpu, wall = np.median(np.array(turns), axis=0)
     return Speed(partitions, float(cpu), float(wall))

@@ -5,17 +5,17 @@ from __future__ import annotations
 import typer
 
 from sprawl.admin.options import NodeTarget, OutputOption, for_people, show
-from sprawl.admin.output import say, visible
+from sprawl.admin.output import print_table, say, visible
 from sprawl.admin.session import ask
 from sprawl.contract.hotspots import ClusterHotspots
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE, course_chart, record_text
+from sprawl.operations.hotspots import HOTSPOTS_ROUTE, cause_notes, closing_notes, course_chart, hotspot_cells
 
 app = typer.Typer()
 
 
 @app.command("hotspots")
 def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
-    """Show the partitions that will be hot within half an hour: when, how sure, why, and what is proposed.
+    """Show the partitions that are hot or will be within half an hour, their keys and clients, and what helps.
 
     Example: `sprawl-admin hotspots`
     """
@@ -27,14 +27,13 @@ def hotspots(where: NodeTarget, output: OutputOption = None) -> None:
             [{"id": f"{hotspot.topic}-{hotspot.partition}", "text": hotspot.text} for hotspot in answer.hotspots],
         )
         return
-    for line in [hotspot.text for hotspot in answer.hotspots] or [answer.summary]:
+    if answer.hotspots:
+        print_table([hotspot_cells(hotspot) for hotspot in answer.hotspots])
+    lines = [] if answer.hotspots else [answer.summary]
+    for hotspot in answer.hotspots:
+        lines += ["", hotspot.name, *(f"{title:>11}: {text}" for title, text in cause_notes(hotspot))]
+    shown = answer.hotspots[0] if answer.hotspots else answer.busiest
+    if shown and (chart := course_chart(shown)):
+        lines += ["", *chart, ""]
+    for line in (*lines, *(f"{title}: {text}" for title, text in closing_notes(answer))):
         say(visible(line))
-    if shown := answer.hotspots[0] if answer.hotspots else answer.busiest:
-        say("")
-        for line in course_chart(shown):
-            say(visible(line))
-        say("")
-    if answer.record is not None:
-        say(f"record: {record_text(answer.record)}")
-    if answer.note:
-        say(f"note: {visible(answer.note)}")

@@ -19,6 +19,7 @@ from sprawl.admin.tui.views.alerts import ALERTS, AlertsView
 from sprawl.admin.tui.views.balancer import FORECAST, BalancerView, ForecastView
 from sprawl.admin.tui.views.brokers import BrokersView, RingView
 from sprawl.admin.tui.views.groups import REBALANCES, GroupOffsetsView, GroupsView, RebalancesView, ShareGroupsView
+from sprawl.admin.tui.views.hotspots import HotspotsView
 from sprawl.admin.tui.views.letters import LettersView
 from sprawl.admin.tui.views.listed import AclsView, FeaturesView, QuotasView, SecurityView, TransactionsView, UsersView
 from sprawl.admin.tui.views.loads import LOAD, LoadView
@@ -26,6 +27,7 @@ from sprawl.admin.tui.views.messages import MessagesView
 from sprawl.admin.tui.views.partitions import SEGMENTS, PartitionsView, SegmentsView, TiersView
 from sprawl.admin.tui.views.pulse import DoctorView, EventsView, ProfilesView, PulseView, QuorumView
 from sprawl.admin.tui.views.topics import ConfigsView, TopicsView
+from sprawl.operations.hotspots import HOTSPOTS_ROUTE
 from sprawl_protocol.api import ApiKey
 
 Known = Mapping[str, Sequence[str]]
@@ -168,7 +170,8 @@ NAMES: Final[Mapping[str, Name]] = {
     "ring": Name(("r",), "share of each node", lambda _: RingView()),
     "tiers": Name((), "cloud tier", lambda _: TiersView()),
     "balancer": Name((), "planned and finished moves", lambda _: BalancerView(), asks="/v1/balancer"),
-    "forecast": Name((), "expected load of partitions", lambda _: ForecastView(), asks=FORECAST),
+    "hotspots": Name((), "hot partitions and their causes", lambda _: HotspotsView(), asks=HOTSPOTS_ROUTE),
+    "forecast": Name((), "expected traffic of partitions", lambda _: ForecastView(), asks=FORECAST),
     "quorum": Name((), "voters of the metadata quorum", lambda _: QuorumView()),
     "features": Name((), "features that need upgraded brokers", lambda _: FeaturesView()),
     "doctor": Name(("d",), "problems of the cluster", lambda _: DoctorView()),

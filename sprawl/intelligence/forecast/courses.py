@@ -1,26 +1,28 @@
-"""Describes the partitions that users should see: hotspots, expected hotspots, and the busiest partition."""
+"""Describes the partitions that users should see: hotspots, expected hotspots, and the busiest partitions."""
 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from heapq import nlargest
 from math import isnan, nan
 from typing import Final
 
 import numpy as np
 
-from sprawl.contract.hotspots import HotspotSource, LoadCourse, LoadMeasure, LoadRise
+from sprawl.contract.hotspots import LEAST_HOT, ForecastStep, HotspotSource, LoadCourse, LoadMeasure, LoadRise
 from sprawl.intelligence.forecast import hotspots
-from sprawl.intelligence.forecast.grid import Array, Grid, Integers
-from sprawl.intelligence.forecast.judge import ForecastSource
+from sprawl.intelligence.forecast.grid import HORIZON_MINUTES, MAIN_HORIZONS, Array, Grid
+from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.messages import Expectation, NotedPartition
 from sprawl.metadata.image import TopicIdPartition
 
 SHOWN_STEPS: Final = 36
-_LEAST: Final = {LoadMeasure.BYTES: 10_000.0, LoadMeasure.BATCHES: 10.0}
-"""Load per second below which no partition is hot."""
-_SAID: Final = 1
-"""Index of the horizon whose earlier forecasts are shown: 15 minutes."""
+_MOST: Final = 30
+"""Limit of each kind of noted partition. The node chooses among them, because it knows topics and leaders."""
+_SAID: Final = HORIZON_MINUTES.index(15)
+"""The main horizon whose earlier forecasts are shown."""
+_ENDED_MS: Final = 30 * 60_000
 _SOURCES: Final = {
     ForecastSource.SHIPPED: HotspotSource.SHIPPED,
     ForecastSource.MODEL: HotspotSource.TRAINED,
@@ -37,22 +39,28 @@ class PartitionCourses:
         self._grid = grid
         self._measure = measure
         self._step_ms = grid.step_seconds * 1000
-        self._earlier: deque[Expectation] = deque(maxlen=SHOWN_STEPS + grid.horizons[_SAID])
+        self._earlier: deque[tuple[int, dict[TopicIdPartition, int], Array]] = deque(
+            maxlen=SHOWN_STEPS + grid.horizons[MAIN_HORIZONS[_SAID]]
+        )
 
-    def noted(self, expected: Expectation, sources: Integers, week: Array, actual: Array) -> list[NotedPartition]:
-        """Returns the busiest partition without a rise, followed by all partitions with a rise.
+    def noted(self, expected: Expectation, forecast: LoadForecast, week: Array, actual: Array) -> list[NotedPartition]:
+        """Returns the partitions worth showing, the busiest first.
 
-        `sources` is `[horizon, partition]`. `week` is `[partition, step]` with gaps filled, and `actual` has the last
-        `SHOWN_STEPS` with gaps.
+        `week` is `[partition, step]` with gaps filled, and `actual` has the last `SHOWN_STEPS` with gaps.
         """
-        self._earlier.append(expected)
-        grid, least = self._grid, _LEAST[self._measure]
+        rows = {key: row for row, key in enumerate(expected.partitions)}
+        if self._earlier and self._earlier[-1][1] == rows:
+            rows = self._earlier[-1][1]
+        self._earlier.append((expected.at_ms, rows, expected.median[_SAID]))
+        by_traffic = np.argsort(-week[:, -1], kind="stable").tolist()
+        firsts_of_topics = {expected.partitions[row][0]: row for row in reversed(by_traffic)}.values()
+        rises = dict(nlargest(_MOST, self._rises(expected, forecast, week), key=lambda pair: pair[1].peak))
+        shown = [*by_traffic[:_MOST], *nlargest(_MOST, firsts_of_topics, key=lambda row: week[row, -1]), *rises]
+        courses = {row: self._course(expected, forecast, row, actual[row]) for row in dict.fromkeys(shown)}
+        return [NotedPartition(expected.partitions[row], course, rises.get(row)) for row, course in courses.items()]
 
-        def noted(row: int, horizon: int, rise: LoadRise | None) -> NotedPartition:
-            source = _SOURCES[ForecastSource(sources[horizon, row])]
-            return NotedPartition(expected.partitions[row], self._course(expected, row, source, actual[row]), rise)
-
-        partitions = [noted(int(week[:, -1].argmax()), _SAID, None)]
+    def _rises(self, expected: Expectation, forecast: LoadForecast, week: Array) -> Iterator[tuple[int, LoadRise]]:
+        grid, least = self._grid, LEAST_HOT[self._measure]
         hot = hotspots.hot_now(week, grid, least)
         for row in np.flatnonzero(hot).tolist():
             rise = LoadRise(
@@ -62,8 +70,8 @@ class PartitionCourses:
                 usual=_rate(hotspots.usual(week[row : row + 1, :-1], grid)[0]),
                 peak=_rate(week[row, -1]),
             )
-            partitions.append(noted(row, _SAID, rise))
-        by_horizon = hotspots.chances(week, expected.median, expected.upper, grid, least)
+            yield row, rise
+        by_horizon = hotspots.chances(week, forecast.median, forecast.upper, grid, least)
         chance = hotspots.chance_soon(by_horizon)
         for row in np.flatnonzero(~hot & (chance >= hotspots.WARNING_CHANCE)).tolist():
             steps, reason = hotspots.onset(week[row], by_horizon[:, row], grid)
@@ -72,46 +80,63 @@ class PartitionCourses:
                 chance=round(float(chance[row]), 2),
                 reason=reason,
                 usual=_rate(hotspots.usual(week[row : row + 1], grid)[0]),
-                peak=_rate(expected.median[:, row].max()),
+                peak=_rate(forecast.median[:, row].max()),
             )
-            partitions.append(noted(row, int(by_horizon[:, row].argmax()), rise))
-        return partitions
+            yield row, rise
 
-    def _course(self, expected: Expectation, row: int, source: HotspotSource, actual: Array) -> LoadCourse:
+    def _course(self, expected: Expectation, forecast: LoadForecast, row: int, actual: Array) -> LoadCourse:
         """The forecast's lines begin at the last actual value, so that a chart joins them."""
-        steps = [*range(-SHOWN_STEPS, 0), *(horizon - 1 for horizon in self._grid.horizons)]
-        times = [expected.at_ms + step * self._step_ms for step in steps]
+        ahead = [
+            ForecastStep(
+                at=expected.at_ms + (horizon - 1) * self._step_ms,
+                median=_rate(forecast.median[number, row]),
+                upper=_rate(forecast.upper[number, row]),
+                source=_SOURCES[ForecastSource(forecast.source[number, row])],
+            )
+            for number, horizon in enumerate(self._grid.horizons)
+        ]
+        times = [expected.at_ms + step * self._step_ms for step in range(-SHOWN_STEPS, 0)]
+        times += [ahead[number].at for number in MAIN_HORIZONS]
         said = self._said(expected.partitions[row])
         before = [nan] * (SHOWN_STEPS - 1) + [actual[-1]]
         return LoadCourse(
             self._measure,
-            source,
+            max(ahead, key=lambda step: step.median).source,
             times,
-            actual=_rates([*actual, *[nan] * len(self._grid.horizons)]),
+            actual=_rates([*actual, *[nan] * len(MAIN_HORIZONS)]),
             said=_rates(said.get(time, nan) if time < expected.at_ms else nan for time in times),
             median=_rates([*before, *expected.median[:, row]]),
             upper=_rates([*before, *expected.upper[:, row]]),
+            ahead=ahead,
         )
 
     def _said(self, key: TopicIdPartition) -> dict[int, float]:
-        ahead_ms = (self._grid.horizons[_SAID] - 1) * self._step_ms
-        return {
-            earlier.at_ms + ahead_ms: earlier.median[_SAID, earlier.partitions.index(key)]
-            for earlier in self._earlier
-            if key in earlier.partitions
-        }
+        ahead_ms = (self._grid.horizons[MAIN_HORIZONS[_SAID]] - 1) * self._step_ms
+        return {at_ms + ahead_ms: said[rows[key]] for at_ms, rows, said in self._earlier if key in rows}
 
 
-def most_urgent(noted: Sequence[NotedPartition]) -> list[NotedPartition]:
-    """Returns one rise for each partition: expected rises by time, then present ones. Bytes go before batches."""
-    rises = [(partition.rise, partition) for partition in noted if partition.rise is not None]
-    hot = {partition.key for rise, partition in rises if rise.chance is None}
-    rises.sort(key=lambda pair: (pair[0].chance is None, pair[0].at, -(pair[0].chance or 0.0)))
+def one_rise_each(noted: Sequence[NotedPartition]) -> list[NotedPartition]:
+    """Returns the partitions with a rise. A present rise goes before an expected one, and else the first counts."""
+    rises = [(partition.rise.chance is not None, partition) for partition in noted if partition.rise is not None]
     by_key: dict[TopicIdPartition, NotedPartition] = {}
-    for rise, partition in rises:
-        if rise.chance is None or partition.key not in hot:
-            by_key.setdefault(partition.key, partition)
+    for _, partition in sorted(rises, key=lambda pair: pair[0]):
+        by_key.setdefault(partition.key, partition)
     return list(by_key.values())
+
+
+class EndedWarnings:
+    """Remembers for half an hour the warnings that have ended without their hotspot."""
+
+    def __init__(self) -> None:
+        self._due: dict[TopicIdPartition, int] = {}
+        self._ended: list[tuple[TopicIdPartition, int, int]] = []
+
+    def step(self, now_ms: int, rises: Mapping[TopicIdPartition, LoadRise]) -> list[tuple[TopicIdPartition, int, int]]:
+        """Returns `HotspotFindings.ended`."""
+        known = [*self._ended, *((key, due, now_ms) for key, due in self._due.items())]
+        self._ended = [(key, due, end) for key, due, end in known if key not in rises and now_ms - end < _ENDED_MS]
+        self._due = {key: rise.at for key, rise in rises.items() if rise.chance is not None}
+        return self._ended
 
 
 def _rate(value: float) -> float:

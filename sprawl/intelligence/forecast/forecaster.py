@@ -16,10 +16,10 @@ import numpy as np
 from sprawl.contract.hotspots import LoadMeasure
 from sprawl.intelligence.forecast import messages, shipped
 from sprawl.intelligence.forecast.baselines import BaselineKind
-from sprawl.intelligence.forecast.courses import SHOWN_STEPS, PartitionCourses, most_urgent
+from sprawl.intelligence.forecast.courses import SHOWN_STEPS, EndedWarnings, PartitionCourses, one_rise_each
 from sprawl.intelligence.forecast.features import names
-from sprawl.intelligence.forecast.grid import Array, Grid, Integers
-from sprawl.intelligence.forecast.hotspots import MOST_HOT, WarningLedger
+from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid, Integers
+from sprawl.intelligence.forecast.hotspots import WarningLedger, steady_growth
 from sprawl.intelligence.forecast.judge import ForecastSource, LoadForecast
 from sprawl.intelligence.forecast.learning import TrainingRun
 from sprawl.intelligence.forecast.messages import (
@@ -65,6 +65,7 @@ class Forecaster:
         self._trees: Trees | None = None
         self._lesson: TrainingRun | None = None
         self._ledger: WarningLedger | None = None
+        self._ended = EndedWarnings()
 
     def __call__(self, message: bytes) -> bytes:
         match messages.question(message):
@@ -116,11 +117,12 @@ class Forecaster:
         return messages.pack_expectation(replace(expected, batches=batches, findings=self._findings(expected.at_ms)))
 
     def _findings(self, at_ms: int) -> HotspotFindings:
-        urgent = most_urgent([*self._bytes.noted, *self._batches.noted])
-        hot = {partition.key for partition in urgent if partition.rise and partition.rise.chance is None}
+        noted = [*self._bytes.noted, *self._batches.noted]
+        hotspots = one_rise_each(noted)
+        rises = {partition.key: partition.rise for partition in hotspots if partition.rise is not None}
         self._ledger = self._ledger or WarningLedger(at_ms)
-        self._ledger.step(at_ms, hot, {partition.key for partition in urgent[:MOST_HOT]})
-        return HotspotFindings(self._bytes.noted[0], urgent[:MOST_HOT], self._ledger.record)
+        self._ledger.step(at_ms, {key for key, rise in rises.items() if rise.chance is None}, rises.keys())
+        return HotspotFindings(hotspots, noted, self._ledger.record, self._ended.step(at_ms, rises))
 
     def _learn(self) -> messages.Lesson:
         """Continues to learn. The present, incomplete step is not used."""
@@ -202,17 +204,22 @@ class MeasureForecaster:
             self.noted = []
             return None
         median = forecast.median[:, rows]
-        learnt = np.where(forecast.source[:, rows] != ForecastSource.BASELINE, median, 0.0).sum()
+        upper = np.maximum(forecast.upper[:, rows], median)
+        forecast = LoadForecast(median, upper, forecast.source[:, rows], forecast.baseline[:, rows])
+        week = online.week()[rows]
+        learnt = np.where(forecast.source != ForecastSource.BASELINE, median, 0.0).sum()
         expected = Expectation(
             at_ms,
             tuple(self.history.keys[row] for row in rows),
-            median,
-            np.maximum(forecast.upper[:, rows], median),
+            median[MAIN_HORIZONS],
+            upper[MAIN_HORIZONS],
             "model" if learnt > median.sum() / 2 else "baseline",
             {whose.name.lower(): part for whose, part in online.errors().items()},
+            growth={row: growth for row, growth in enumerate(steady_growth(week, median).tolist()) if growth},
+            all_steps=median,
         )
         actual = self.history.values(range(self.looked_at + 1 - SHOWN_STEPS, self.looked_at + 1))
-        self.noted = self._courses.noted(expected, forecast.source[:, rows], online.week()[rows], actual[rows])
+        self.noted = self._courses.noted(expected, forecast, week, actual[rows])
         return expected
 
 

@@ -14,7 +14,13 @@ Array = NDArray[np.float64]
 Mask = NDArray[np.bool_]
 Integers = NDArray[np.int64]
 
+AHEAD_MINUTES: Final = (5, 10, 15, 20, 25, 30)
+"""The horizons of a forecast."""
 HORIZON_MINUTES: Final = (5, 15, 30)
+"""The main horizons: the balancer and the metrics use them, and the cluster's own models learn from them."""
+MAIN_HORIZONS: Final = [AHEAD_MINUTES.index(minutes) for minutes in HORIZON_MINUTES]
+NEAREST_MAIN: Final = (0, 1, 1, 1, 2, 2)
+"""For each horizon, the main horizon whose trees and weights forecast it."""
 DAY_SECONDS: Final = 86_400
 
 
@@ -38,7 +44,7 @@ class Grid:
     @property
     def horizons(self) -> tuple[int, ...]:
         """Horizons in steps, at least 1."""
-        return tuple(max(1, round(minutes * 60 / self.step_seconds)) for minutes in HORIZON_MINUTES)
+        return tuple(max(1, round(minutes * 60 / self.step_seconds)) for minutes in AHEAD_MINUTES)
 
     @property
     def history(self) -> int:

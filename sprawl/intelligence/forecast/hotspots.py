@@ -1,6 +1,6 @@
 """Defines a hotspot, computes its chance from a forecast, and keeps the record of warnings.
 
-A partition is a hotspot in a step if it is among the busiest, and has a quarter more load than its mean of the hour
+A partition is a hotspot in a step if it is among the busiest, and has a quarter more traffic than its mean of the hour
 before. The busiest are a fifth of the partitions, at least one and at most ten. `tools.forecast` measures the same
 rules on traces.
 """
@@ -12,21 +12,19 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.contract.hotspots import HotspotReason, HotspotRecord
+from sprawl.contract.hotspots import MOST_HOT, HotspotReason, HotspotRecord
 from sprawl.intelligence.forecast.grid import Array, Grid, Mask
 
 RISE: Final = 1.25
-MOST_HOT: Final = 10
 WARNING_CHANCE: Final = 0.45
 """Chance from which a partition gets a warning. On real traces, more than half of these warnings come true."""
 _SUREST: Final = 0.9
 """Limit of a chance. On real traces, even the clearest warnings fail at least one time in ten."""
 _TAIL: Final = float(np.log(5))
 """Distance between the median and the .9 quantile of Laplace's distribution, in mean deviations."""
-_STEPS_A_HORIZON: Final = 2
-"""Three horizons stand for the six steps of half an hour."""
 _RISING: Final = 1.05
 _EXPECTED_RISE: Final = 1.1
+_WARNED_RISE: Final = 1.2
 _WARNING_MS: Final = 45 * 60_000
 _SAME_HOTSPOT_MS: Final = 15 * 60_000
 """A partition that is hot again within this time continues its hotspot."""
@@ -51,21 +49,23 @@ def chances(past: Array, median: Array, upper: Array, grid: Grid, least: float =
     The mean of the hour before that step includes the expected load until then. A horizon at which the median does not
     rise gets 0, because wide bounds alone, as in a young cluster, tell nothing about one partition.
     """
-    steps = np.arange(1, grid.horizons[-1] + 1)
-    weights = np.array([np.interp(steps, grid.horizons, one) for one in np.eye(len(grid.horizons))])
     hour = past[:, -grid.hour :]
-    course = np.hstack([np.where(np.isnan(hour), usual(past, grid)[:, None], hour), median.T @ weights])
+    _, each_step = np.unique(grid.horizons, return_index=True)  # horizons share the steps of a coarse trace
+    course = np.hstack([np.where(np.isnan(hour), usual(past, grid)[:, None], hour), median[each_step].T])
     before = np.stack([course[:, horizon - 1 : horizon - 1 + grid.hour].mean(axis=1) for horizon in grid.horizons])
     needed = np.maximum(np.maximum(np.stack([_edge(loads) for loads in median]), least), RISE * before)
     deviations = (median - needed) * _TAIL / np.maximum(upper - median, 1e-9)
     tail = 0.5 * np.exp(-np.abs(deviations))
-    is_expected = median >= _EXPECTED_RISE * before
+    is_expected = median >= _WARNED_RISE * before
     return np.asarray(np.where(deviations > 0, 1 - tail, tail) * is_expected)
 
 
 def chance_soon(by_horizon: Array) -> Array:
-    """Returns `[row]`: the probability of a hotspot within half an hour."""
-    return np.asarray(np.minimum(1 - ((1 - by_horizon) ** _STEPS_A_HORIZON).prod(axis=0), _SUREST))
+    """Returns `[row]`: the probability of a hotspot within half an hour.
+
+    Two steps count as one trial, because the forecasts of neighbouring steps err together.
+    """
+    return np.asarray(np.minimum(1 - np.sqrt((1 - by_horizon).prod(axis=0)), _SUREST))
 
 
 def usual(past: Array, grid: Grid) -> Array:
@@ -74,23 +74,26 @@ def usual(past: Array, grid: Grid) -> Array:
 
 
 def onset(week: Array, by_horizon: Array, grid: Grid) -> tuple[int, HotspotReason]:
-    """Returns the number of steps until a partition gets hot, and what in its `week` supports that.
-
-    The forecast has no values between its horizons. An earlier rise at the same time gives the exact step.
-    """
-    number = int(np.argmax(by_horizon >= by_horizon.max() / 2))
-    horizon = grid.horizons[number]
-    first = min(horizon, grid.horizons[number - 1] + 1) if number else 1
+    """Returns the number of steps until a partition gets hot, and what in its `week` supports that."""
+    horizon = grid.horizons[int(np.argmax(by_horizon >= by_horizon.max() / 2))]
     for reason, lags in (
         (HotspotReason.HOURLY, (grid.hour, 2 * grid.hour, 3 * grid.hour)),
         (HotspotReason.YESTERDAY, (grid.day,)),
         (HotspotReason.LAST_WEEK, (grid.week,)),
     ):
-        for step in range(first, horizon + 1):
-            if all(_had_risen(week, lag, step, grid) for lag in lags):
-                return step, reason
+        if all(_had_risen(week, lag, horizon, grid) for lag in lags):
+            return horizon, reason
     is_rising = week[-1] >= week[-2] and week[-1] >= _RISING * usual(week[None], grid)[0]
     return horizon, HotspotReason.RISING if is_rising else HotspotReason.UNSTEADY
+
+
+def steady_growth(past: Array, median: Array) -> Array:
+    """Returns each row's growth per step if it has risen three times in a row, and is expected to go on; else 0."""
+    changes = np.diff(past[:, -4:], axis=1)
+    expected = (median[-1] - past[:, -1]) / len(median)
+    is_steady = (changes > 0).all(axis=1) & (median[-1] >= _EXPECTED_RISE * past[:, -1])
+    is_steady &= (np.diff(median, axis=0).max(axis=0) < 3 * expected) & (expected < 10 * changes[:, -1])  # no job
+    return np.where(is_steady, np.maximum(changes.mean(axis=1), expected), 0.0)
 
 
 def _had_risen(week: Array, lag: int, step: int, grid: Grid) -> bool:

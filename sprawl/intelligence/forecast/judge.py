@@ -27,6 +27,17 @@ _ERROR_MOST: Final = 100.0
 """Limit of a single error, in usual errors. With a lower limit, forecasts of periodic bursts would get no credit."""
 _ERROR_LEAST: Final = 0.005
 """Errors below this part of the load count as equal, so that steady load does not choose its source by chance."""
+_MISSES: Final = 2
+_LEAST_MISS: Final = 0.02
+"""Smallest error that is a miss, as a part of the traffic."""
+_USUAL_ERRORS: Final = 3.0
+"""An error of this many usual ones is a miss, however wide the bounds were."""
+_WIDENING_ERROR: Final = 0.05
+"""Smallest error that widens the bounds, as a part of the traffic."""
+_WIDENING_KEPT: Final = 0.6
+_TAKEOVER_STEPS: Final = 4
+_TAKEOVER_ERROR: Final = 0.7
+"""Most recent error of a source that takes over, as a part of the followed source's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +56,8 @@ class Answers:
     """[horizon, series]: forecast of the weighted sum, if there is one."""
     shipped: Array | None = None
     """[horizon, series]: forecast of the shipped model, if there is one."""
+    shipped_spread: Array | None = None
+    """Takes the place of `spread` where the shipped model is followed, or the cluster has no trees."""
 
     def at(self, horizon: int) -> tuple[Array, Array, Array | None, Array | None]:
         """Returns the forecasts of the baselines, the trees, the weighted sum and the shipped model."""
@@ -68,15 +81,22 @@ class Judge:
         self._horizons = grid.horizons
         self._selection = Selection(len(self._horizons), baselines, series, grid)
         self._calibration = Calibration(len(self._horizons), series)
+        self._surprises = Surprises(len(self._horizons), series)
         self._past: deque[tuple[Answers, LoadForecast]] = deque(maxlen=max(self._horizons))
 
     def step(self, came: Array, answers: Answers) -> LoadForecast:
+        if self._past:
+            then, promised = self._past[-1]
+            offers = self._selection.offers(0, *then.at(0))
+            proven = self._selection.sources(0, ~np.isnan(offers))
+            self._surprises.learn(came, offers, proven, promised, self._selection.usual_error(0))
         for number, horizon in enumerate(self._horizons):
             if len(self._past) >= horizon:
                 then, promised = self._past[-horizon]
                 baselines, model, summed, shipped = then.at(number)
                 self._selection.learn(number, baselines, model, came, summed, shipped)
                 self._calibration.learn(number, promised.upper[number], came, then.scale)
+                self._surprises.learn_bound(number, promised, came)
         forecast = self._forecast(answers)
         self._past.append((answers, forecast))
         return forecast
@@ -92,9 +112,59 @@ class Judge:
         best = np.stack([self._selection.best(number) for number in every])
         offers = np.stack([self._selection.offers(number, *answers.at(number)) for number in every])
         source = np.stack([self._selection.sources(number, ~np.isnan(offers[number])) for number in every])
+        source = self._surprises.sources(source, ~np.isnan(offers[0]))
         median = np.maximum(np.take_along_axis(offers, source[:, None], axis=1)[:, 0], 0.0)
-        upper = median + answers.spread + self._calibration.offset * answers.scale
+        spread = answers.spread
+        if answers.shipped_spread is not None:
+            is_shipped = np.isnan(answers.model) | (source == ForecastSource.SHIPPED)
+            spread = np.where(is_shipped, answers.shipped_spread, spread)
+        spread = spread + self._calibration.offset * answers.scale
+        upper = median + np.maximum(spread, np.minimum(self._surprises.least_spread(), 2 * median))
         return LoadForecast(median, np.maximum(upper, 0.0), source, best)
+
+
+class Surprises:
+    """Reacts to two misses in one direction, for which `Selection` and `Calibration` would take hours.
+
+    The source with clearly the smallest errors of the last steps takes over from the proven one. Only forecasts for
+    the next step count for that. After two values in a row above the upper quantile of a horizon, the quantile makes
+    room for such an error, and falls back within half an hour.
+    """
+
+    def __init__(self, horizons: int, series: int) -> None:
+        self._widening = np.zeros((horizons, series))
+        self._bound_error = np.zeros((horizons, series))
+        self._misses = np.zeros(series)
+        """Misses in a row of the proven source; negative if it expected too much."""
+        self._steps_left = np.zeros(series)
+        self._errors = np.zeros((len(ForecastSource), series))
+
+    def learn(self, came: Array, offers: Array, proven: Integers, promised: LoadForecast, usual_error: Array) -> None:
+        """`offers` is `[source, series]`, and `proven` the choice of `Selection`."""
+        error = came - np.take_along_axis(offers, proven[None], axis=0)[0]
+        bound = np.minimum(promised.upper[0] - promised.median[0], _USUAL_ERRORS * usual_error)
+        direction = np.where(np.abs(error) > np.maximum(bound, _LEAST_MISS * came), np.sign(error), 0.0)
+        self._misses = direction + np.where(direction * self._misses > 0, self._misses, 0.0)
+        self._steps_left = np.where(np.abs(self._misses) >= _MISSES, _TAKEOVER_STEPS, self._steps_left - 1)
+        self._errors = self._errors / 2 + np.nan_to_num(np.abs(np.where(np.isnan(offers), error, came - offers)))
+
+    def learn_bound(self, horizon: int, promised: LoadForecast, came: Array) -> None:
+        error = came - promised.median[horizon]
+        error = np.where((came > promised.upper[horizon]) & (error > _WIDENING_ERROR * came), error, 0.0)
+        repeated = np.minimum(error, 2 * self._bound_error[horizon])
+        self._widening[horizon] = np.maximum(_WIDENING_KEPT * self._widening[horizon], repeated)
+        self._bound_error[horizon] = error
+
+    def least_spread(self) -> Array:
+        """Returns `[horizon, series]`. The error of a horizon counts for the later ones too, as in a random walk."""
+        steps = np.sqrt(np.arange(1, len(self._widening) + 1))[:, None]
+        return np.asarray(np.maximum.accumulate(self._widening / steps) * steps)
+
+    def sources(self, proven: Integers, offered: Mask) -> Integers:
+        """Returns the sources to follow, `[horizon, series]`, among those `offered`: `[source, series]`."""
+        errors = np.where(offered, self._errors, np.inf)
+        is_better = errors.min(axis=0) < _TAKEOVER_ERROR * np.take_along_axis(errors, proven, axis=0)
+        return np.where(is_better & (self._steps_left > 0), errors.argmin(axis=0), proven)
 
 
 class Calibration:
@@ -175,10 +245,12 @@ class Selection:
         self._fade(self._baselines[horizon], np.abs(baselines - came), known)
         self._fade(self._usual[horizon], np.sqrt(mean), known)
         self._fade(self._steps[horizon], np.ones(len(came)), judged)
-        steps = np.maximum(self._steps[horizon, ForecastSource.BASELINE], 1e-9)
-        errors = np.minimum(errors, _ERROR_MOST * (self._usual[horizon] / steps) ** 2)
+        errors = np.minimum(errors, _ERROR_MOST * self.usual_error(horizon))
         self._fade(self._sources[horizon], errors, judged)
         self._fade(self._rival[horizon], errors[ForecastSource.BASELINE], judged)
+
+    def usual_error(self, horizon: int) -> Array:
+        return np.asarray((self._usual[horizon] / np.maximum(self._steps[horizon, ForecastSource.BASELINE], 1e-9)) ** 2)
 
     def offers(
         self, horizon: int, baselines: Array, model: Array, summed: Array | None, shipped: Array | None = None

@@ -17,7 +17,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 from sprawl.intelligence.forecast import sums, trees
 from sprawl.intelligence.forecast.baselines import Baselines, Tuning, tune
 from sprawl.intelligence.forecast.features import Recent, ahead, look_back, topic_context
-from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask, filled
+from sprawl.intelligence.forecast.grid import MAIN_HORIZONS, Array, Grid, Integers, Mask, filled
 
 GAP: Final = 12
 """Steps between the last target used for learning and the origin."""
@@ -105,9 +105,9 @@ def topics_past(held: Array, topics: Integers) -> Array:
 
 
 def rows(past: Past, tuning: Tuning, origin: int, most: int, rng: np.random.Generator) -> list[list[trees.TreeRows]]:
-    """Returns at most `most` rows per series for each horizon, with no target later than a gap before `origin`."""
+    """Returns at most `most` rows per series for each main horizon. All targets lie a gap before `origin`."""
     grid = past.trace.grid
-    tables: list[list[trees.TreeRows]] = [[] for _ in grid.horizons]
+    tables: list[list[trees.TreeRows]] = [[] for _ in MAIN_HORIZONS]
     last = origin - GAP - max(grid.horizons)
     for each in map(int, np.flatnonzero(past.trace.taught)):
         known = np.flatnonzero(~np.isnan(past.trace.values[each, :last]))
@@ -117,14 +117,15 @@ def rows(past: Past, tuning: Tuning, origin: int, most: int, rng: np.random.Gene
         steps = np.sort(rng.choice(known, min(len(known), most), replace=False))
         recent = past.look_back(each, steps)
         logs = sums.look_back(recent.at(slice(None, None, _SUMMED)), grid)
-        for number, horizon in enumerate(grid.horizons):
+        for parts, number in zip(tables, MAIN_HORIZONS, strict=True):
+            horizon = grid.horizons[number]
             table = past.table(recent, tuning, each, number, steps)
             actual = past.actual[number, each, steps]
             known_rows = ~np.isnan(actual) & ~np.isnan(table.base)
             usual = np.abs(past.actual[number, each, :last] - past.held[each, :last])
             weight = np.minimum(recent.scale / max(float(np.nanmean(usual)), 1e-9), 20.0)
             target = np.clip((actual - table.base) / recent.scale, -50, 50)
-            tables[number].append(
+            parts.append(
                 trees.TreeRows(
                     table.features[known_rows].astype(np.float32),
                     target[known_rows],
@@ -193,7 +194,7 @@ class TrainingRun:
             return
         context = topics_past(filled(values), topics)[taught]
         yield "context"
-        tables: list[list[trees.TreeRows]] = [[] for _ in grid.horizons]
+        tables: list[list[trees.TreeRows]] = [[] for _ in MAIN_HORIZONS]
         for first in range(0, len(taught), _AT_ONCE):
             some = taught[first : first + _AT_ONCE]
             every = np.ones(len(some), dtype=np.bool_)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import io
 import json
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Final
 from uuid import UUID
 
@@ -65,10 +65,12 @@ class NotedPartition:
 
 @dataclass(frozen=True, slots=True)
 class HotspotFindings:
-    busiest: NotedPartition
     hotspots: list[NotedPartition]
-    """The most urgent first."""
+    courses: list[NotedPartition]
+    """Hot and busy partitions by bytes, the busiest first, and then by batches."""
     record: HotspotRecord
+    ended: list[tuple[TopicIdPartition, int, int]]
+    """Warnings without a hotspot: the partition, the expected time, and the time of the warning's end."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +79,7 @@ class Expectation:
     """End of the last step that the forecast uses."""
     partitions: tuple[TopicIdPartition, ...]
     median: Array
-    """[horizon, partition]: bytes per second."""
+    """[main horizon, partition]: bytes per second."""
     upper: Array
     by: str
     """Source of most of the expected load: `model`, shipped or learned here, or `baseline`."""
@@ -87,6 +89,17 @@ class Expectation:
     """The same for batches in and reads out, per second."""
     findings: HotspotFindings | None = None
     """Hotspots by bytes and by batches. None in `batches`."""
+    growth: dict[int, float] = field(default_factory=dict)
+    """Growth per step of the partitions that grow steadily, by their place in `partitions`."""
+    all_steps: Array | None = None
+    """[horizon, partition]: the medians of the whole half hour."""
+
+    def with_all_steps(self) -> Expectation:
+        """Returns the medians of all horizons in place of the main ones, without bounds."""
+        if self.all_steps is None or self.batches is None or self.batches.all_steps is None:
+            return self
+        batches = replace(self.batches, median=self.batches.all_steps, upper=self.batches.all_steps)
+        return replace(self, median=self.all_steps, upper=self.all_steps, batches=batches)
 
 
 def pack(message: Question | Lesson) -> bytes:
@@ -125,10 +138,11 @@ def pack_expectation(fields: Expectation) -> bytes:
         partitions=np.array([partition for _, partition in fields.partitions], np.int64),
         median=fields.median,
         upper=fields.upper,
+        all_steps=fields.median if fields.all_steps is None else fields.all_steps,
     )
     body = arrays.getvalue()
     head = {"at_ms": fields.at_ms, "by": fields.by, "errors": fields.errors, "size": len(body)}
-    line = _line({**head, "findings": msgspec.to_builtins(fields.findings)})
+    line = _line({**head, "growth": list(fields.growth.items()), "findings": msgspec.to_builtins(fields.findings)})
     return line + body + (NOTHING if fields.batches is None else pack_expectation(fields.batches))
 
 
@@ -142,9 +156,20 @@ def expectation(data: bytes) -> Expectation | None:
         ids = arrays["topics"].tobytes()
         topics = (UUID(bytes=ids[at : at + 16]) for at in range(0, len(ids), 16))
         partitions = tuple(zip(topics, arrays["partitions"].tolist(), strict=True))
-        median, upper = arrays["median"], arrays["upper"]
+        median, upper, all_steps = arrays["median"], arrays["upper"], arrays["all_steps"]
     findings = fields["findings"] and msgspec.convert(fields["findings"], HotspotFindings)
-    return Expectation(fields["at_ms"], partitions, median, upper, fields["by"], fields["errors"], batches, findings)
+    return Expectation(
+        fields["at_ms"],
+        partitions,
+        median,
+        upper,
+        fields["by"],
+        fields["errors"],
+        batches,
+        findings,
+        dict(fields["growth"]),
+        all_steps,
+    )
 
 
 NOTHING: Final = b"{}\n"

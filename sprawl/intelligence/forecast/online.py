@@ -8,21 +8,38 @@ parts of the actual load, and fade with a half-life of a day.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from enum import IntEnum
+from itertools import repeat
 from typing import Final
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from sprawl.intelligence.forecast import shipped, sums
 from sprawl.intelligence.forecast.baselines import CANDIDATES, BaselineKind, Baselines, Tuning, tune, untuned
 from sprawl.intelligence.forecast.features import ahead, look_back, scale_of, topic_context, usable
-from sprawl.intelligence.forecast.grid import Array, Grid, Integers, Mask, SeriesRings
+from sprawl.intelligence.forecast.grid import (
+    AHEAD_MINUTES,
+    NEAREST_MAIN,
+    Array,
+    Grid,
+    Integers,
+    Mask,
+    SeriesRings,
+    filled,
+)
 from sprawl.intelligence.forecast.judge import Answers, Judge, LoadForecast
 from sprawl.intelligence.forecast.trees import Trees
 
-_WATCHED: Final = 1
-"""Index of the horizon whose errors are reported: 15 minutes."""
+_WATCHED: Final = AHEAD_MINUTES.index(15)
+"""Index of the horizon whose errors are reported."""
+_WARM_FORECASTS: Final = 40_000
+"""Limit of series times steps that the shipped model forecasts from the past: about 20 s of CPU time."""
+_WARM_ROWS: Final = 1000
+_Shipped = tuple[Array, Array] | None
+"""The medians and spreads of the shipped model."""
 
 
 class Whose(IntEnum):
@@ -56,14 +73,29 @@ class Online:
     def warm(self, values: Array, steps: range) -> None:
         """Processes past values, `[series, step]`, to tune baselines and judge without the cluster's trees.
 
-        The shipped model forecasts only the last day of them, because a week would take minutes.
+        The shipped model forecasts only the last day of them, or less of many series, because a week takes minutes.
         """
+        from_shipped = self._shipped_past(values)
         for column in range(len(steps)):
             if column % self._grid.day == self._grid.hour:
                 self.tune()
             at = float(steps[column] * self._grid.step_seconds)
-            self.step(values[:, column], at, None, with_shipped=len(steps) - column <= shipped.WINDOW)
+            self._step(values[:, column], at, None, lambda: next(from_shipped, None))
         self.tune()
+
+    def _shipped_past(self, values: Array) -> Iterator[_Shipped]:
+        """Yields the shipped model's forecast at each step. It takes many steps at once, because a call costs 5 ms."""
+        if self._shipped is None:
+            return
+        first = max(0, values.shape[1] - min(self._grid.day + self._grid.hour, _WARM_FORECASTS // self._series))
+        yield from repeat(None, first)
+        padded = np.pad(filled(values), ((0, 0), (shipped.WINDOW - 1, 0)), constant_values=np.nan)
+        windows = sliding_window_view(padded, shipped.WINDOW, axis=1).swapaxes(0, 1)
+        at_once = max(1, _WARM_ROWS // self._series)
+        for step in range(first, len(windows), at_once):
+            some = windows[step : step + at_once]
+            median, spread = shipped.forecast(self._shipped, some.reshape(-1, shipped.WINDOW))
+            yield from zip(np.hsplit(median, len(some)), np.hsplit(spread, len(some)), strict=True)
 
     def tune(self) -> None:
         """Tunes the baselines again by all errors so far. New series keep their settings."""
@@ -71,16 +103,17 @@ class Online:
         chosen = np.where(begun[:, None], tuned.chosen, self.tuning.chosen)
         self.tuning = Tuning(chosen, np.where(begun, tuned.base, self.tuning.base))
 
-    def step(self, values: Array, at: float, topics: Integers | None, *, with_shipped: bool = True) -> LoadForecast:
+    def step(self, values: Array, at: float, topics: Integers | None) -> LoadForecast:
         """Processes one step. `at` is in UTC seconds. `topics` numbers each series' topic; None skips the trees."""
+        return self._step(values, at, topics, self._shipped_now)
+
+    def _step(self, values: Array, at: float, topics: Integers | None, ask: Callable[[], _Shipped]) -> LoadForecast:
         self._look_at_errors(values)
         candidates = self._baselines.observe(values)
         self._candidates.append(candidates.astype(np.float32))
         self._rings.add(values)
         simple = self.tuning.baselines(candidates)
-        answers = self._answers(simple, at, topics)
-        if with_shipped:
-            answers = self._with_shipped(answers)
+        answers = _with_shipped(self._answers(simple, at, topics), ask())
         forecast = self._judge.step(values, answers)
         self._expected.append(_watched(answers, forecast))
         return forecast
@@ -88,7 +121,7 @@ class Online:
     def revise(self, at: float, topics: Integers) -> LoadForecast:
         """Forecasts from the last step again, with the present trees and tuning."""
         simple = self.tuning.baselines(self._candidates[-1].astype(np.float64))
-        answers = self._with_shipped(self._answers(simple, at, topics))
+        answers = _with_shipped(self._answers(simple, at, topics), self._shipped_now())
         forecast = self._judge.revise(answers)
         self._expected[-1] = _watched(answers, forecast)
         return forecast
@@ -124,21 +157,17 @@ class Online:
             expected = simple[number][:, rows].T
             base = expected[np.arange(len(rows)), self.tuning.base[number, rows]]
             features = ahead(recent, times, horizon, self._grid, context, np.hstack([expected, base[:, None]]))
-            low, high = self.trees.quantiles(number, features)
+            low, high = self.trees.quantiles(NEAREST_MAIN[number], features)
             model[number, rows] = np.maximum(base + low * recent.scale, 0.0)
             spread[number, rows] = (high - low) * recent.scale
             if self.trees.weights is not None:
                 features = sums.ahead(logs, times, horizon, self._grid)
-                summed[number, rows] = logs.back(features @ self.trees.weights[number])
+                summed[number, rows] = logs.back(features @ self.trees.weights[NEAREST_MAIN[number]])
         scale = np.where(np.isnan(self._scale), 1.0, self._scale)
         return Answers(simple, model, spread, scale, None if self.trees.weights is None else summed)
 
-    def _with_shipped(self, answers: Answers) -> Answers:
-        """Adds the shipped model's forecast. Its spread serves where the cluster's trees give none."""
-        if self._shipped is None:
-            return answers
-        median, spread = shipped.forecast(self._shipped, self._rings.window(shipped.WINDOW))
-        return replace(answers, shipped=median, spread=np.where(np.isnan(answers.model), spread, answers.spread))
+    def _shipped_now(self) -> _Shipped:
+        return None if self._shipped is None else shipped.forecast(self._shipped, self._rings.window(shipped.WINDOW))
 
     def _scales(self, rows: Integers) -> Array:
         """Updates the scales without trees. Once an hour is enough, because a week must be processed within a
@@ -164,6 +193,10 @@ class Online:
             fade = 0.5 ** (1 / self._grid.day)
             self._missed = fade * self._missed + np.where(both_known, np.abs(then - came), 0.0).sum(axis=1)
             self._came = fade * self._came + np.where(both_known, came, 0.0).sum(axis=1)
+
+
+def _with_shipped(answers: Answers, forecast: _Shipped) -> Answers:
+    return answers if forecast is None else replace(answers, shipped=forecast[0], shipped_spread=forecast[1])
 
 
 def _watched(answers: Answers, forecast: LoadForecast) -> Array:

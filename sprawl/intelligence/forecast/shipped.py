@@ -1,8 +1,9 @@
 """The LightGBM model that ships with Sprawl. It forecasts a partition from its second step on.
 
-`python -m tools.forecast.ship` trains it on public traces, which `shipped.LICENSE` names. Its features describe the
-last day, relative to the latest value and to the usual change. Features that need more history than there is are NaN.
-It knows no calendar, because the hours of those traces say nothing about another cluster.
+`python -m tools.forecast.ship` trains it on generated shapes, and on the public traces that `shipped.LICENSE` names.
+Most features are guesses for the step in question: a mean, a continued trend, or the traffic one period ago. Guesses
+and result are logarithms relative to the present, in a unit that grows with the boldest guess. So the trees decide
+which guess to believe, whatever its size. Features that need more history than there is are NaN.
 """
 
 from __future__ import annotations
@@ -15,62 +16,142 @@ from typing import Final
 
 import numpy as np
 
-from sprawl.intelligence.forecast.features import ago, around
-from sprawl.intelligence.forecast.grid import Array, Grid
+from sprawl.intelligence.forecast.grid import Array, Grid, Integers
 from sprawl.intelligence.forecast.trees import Trees
 
 FILE: Final = "shipped.trees.gz"
 GRID: Final = Grid()
 """The only grid that the model knows."""
-WINDOW: Final = GRID.day + GRID.hour
+WINDOW: Final = 2 * (GRID.day + GRID.hour)
 """Steps that the features use."""
 LEAST_STEPS: Final = 2
-_LAGS: Final = (1, 2, 3, 4, 5, 8, 11, 23)
-_WIDTHS: Final = (3, 6, 12, 36)
-_LEAST_CHANGE: Final = 0.005
-"""Added to the usual change, as a part of the level, so that steady load has a scale."""
+_AHEAD: Final = np.array(GRID.horizons)[:, None]
+_FLOOR: Final = 0.05
+"""Added before taking logarithms, as a part of the mean traffic, so that 0 has one."""
+_LEAST_UNIT: Final = 0.003
+_FARTHEST: Final = 10.0
+"""Limit of a forecast's distance from the present, as an exponent of e."""
+_WIDEST: Final = 2.5
+"""Limit of an upper quantile, as a multiple of the median or the highest past traffic: the autoscaler follows it."""
+_SPECTRUM: Final = 1024
+"""Length of the Fourier transform: more than the window and the longest period."""
 
 
 @dataclass(frozen=True, slots=True)
-class LastDay:
-    """The features that all horizons share."""
-
-    window: Array
-    scale: Array
-    shared: Array
+class ShapeFeatures:
+    now: Array
+    floor: Array
+    unit: Array
+    """[horizon, row]"""
+    table: Array
+    """[horizon * row, feature]"""
 
     @classmethod
-    def of(cls, window: Array) -> LastDay:
+    def of(cls, window: Array) -> ShapeFeatures:
         """`window` is `[row, WINDOW]`, with gaps filled, and at least `LEAST_STEPS` known steps at its end."""
-        now, hours = window[:, -1], window[:, -36:]
-        changes = np.abs(np.diff(hours, axis=1))
-        level = np.nanmean(hours, axis=1) + 1e-9
-        scale = np.nanmean(changes, axis=1) + _LEAST_CHANGE * level
-        loads = [ago(window, lag) for lag in _LAGS]
-        loads += [middle(window[:, -width:], axis=1) for width in _WIDTHS for middle in (np.mean, np.median)]
-        loads += [level, window[:, -GRID.day :].mean(axis=1)]
-        loads += [np.nanmin(window[:, -12:], axis=1), np.nanmax(window[:, -12:], axis=1)]
-        relative = [(load - now) / scale for load in loads]
-        shape = [
-            scale / level,
-            now / level,
-            np.median(changes[:, -11:], axis=1) / scale,
-            (~np.isnan(hours)).sum(axis=1),
-        ]
-        return cls(window, scale, np.stack([*relative, *shape], axis=1))
+        now, floor = window[:, -1], _FLOOR * np.nanmean(window, axis=1) + 1e-9
+        logs = np.log((window + floor[:, None]) / (now + floor)[:, None], dtype=np.float32)
+        changes = np.diff(logs[:, -37:], axis=1)
+        noise = np.nanmean(np.sqrt(np.abs(changes)), axis=1) ** 2 + _LEAST_UNIT
+        levels = [_median(logs[:, -width:]) for width in (3, 6, 12, 36, GRID.day)]
+        levels += [np.nanmean(logs[:, -width:], axis=1) for width in (3, 6, 12, 36)]
+        levels += [edge(logs[:, -width:], axis=1) for width in (12, WINDOW) for edge in (np.nanmin, np.nanmax)]
+        gains = np.diff(window[:, -9:], axis=1)
+        slopes = [_median(gains[:, -3:]), _median(gains), *(_slope(window[:, -width:]) for width in (3, 6, 12))]
+        trends = [np.log((np.maximum(now + _AHEAD * slope, now / 2) + floor) / (now + floor)) for slope in slopes]
+        period, fit, day_fit = _periods(logs)
+        repeats = _repeats(logs, period, 5)
+        daily = _repeats(logs, np.full(len(logs), GRID.day), 2)
+        hourly = _repeats(logs, np.full(len(logs), GRID.hour), 5)
+        bold = [levels[2], trends[0], repeats[0] * np.minimum(2 * fit, 1), daily[0] * np.clip(2 * day_fit, 0, 1)]
+        unit = noise + np.nanmax(np.abs(np.broadcast_arrays(*bold)), axis=0)
+        guesses = [noise, *changes[:, -5:].T, *levels, *trends, *repeats, *daily, *hourly[:2]]
+        shape = [_AHEAD, unit, noise, period, fit, day_fit, (~np.isnan(logs)).sum(axis=1), *_steadiness(changes)]
+        shape += [now / (now + floor), np.nanmean(np.abs(np.diff(logs[:, -GRID.day :], axis=1)), axis=1) / noise]
+        shape += [_straightness(gains[:, -3:], floor), _straightness(gains, floor)]
+        table = np.stack(np.broadcast_arrays(*(guess / unit for guess in guesses), *shape), dtype=np.float32)
+        return cls(now, floor, unit, np.asarray(table.reshape(-1, unit.size).T))
 
-    def features(self, horizon: int) -> Array:
-        """Returns `[row, feature]`, with the load an hour, two hours and a day before the step `horizon` ahead."""
-        window, now = self.window, self.window[:, -1]
-        yesterday = around(window, GRID.day - horizon)
-        repeats = [ago(window, steps - horizon) - now for steps in (GRID.hour, 2 * GRID.hour, GRID.day)]
-        repeats += [
-            yesterday - now,
-            yesterday - around(window, GRID.day),
-            around(window, GRID.day) - now,
-            ago(window, GRID.hour - horizon) - ago(window, GRID.hour),
-        ]
-        return np.hstack([self.shared, np.stack(repeats, axis=1) / self.scale[:, None]])
+    def in_units(self, traffic: Array) -> Array:
+        """Converts `[horizon, row]` to one target for each line of the table."""
+        return np.ravel(np.log((traffic + self.floor) / (self.now + self.floor)) / self.unit)
+
+    def traffic(self, units: Array) -> Array:
+        """The reverse of `in_units`."""
+        logs = np.minimum(units.reshape(self.unit.shape) * self.unit, _FARTHEST)
+        return np.maximum((self.now + self.floor) * np.exp(logs) - self.floor, 0.0)
+
+
+def _periods(logs: Array) -> tuple[Integers, Array, Array]:
+    """Returns each row's best period of half an hour to a day, its autocorrelation, and that of a day.
+
+    The rows lose their slow changes first. A shorter period is found as one of its multiples.
+    """
+    jumps = np.nan_to_num(logs[:, 3:] - (logs[:, 1:-2] + logs[:, :-3]) / 2)
+    spectrum = np.fft.rfft(jumps, _SPECTRUM)
+    products = np.fft.irfft(spectrum.real**2 + spectrum.imag**2)[:, : GRID.day + 1]
+    fits = np.round(products / (products[:, :1] + _LEAST_UNIT**2), 6)
+    shortest = GRID.horizons[-1]
+    return fits[:, shortest:].argmax(axis=1) + shortest, fits[:, shortest:].max(axis=1), fits[:, -1]
+
+
+def _repeats(logs: Array, period: Integers, count: int) -> list[Array]:
+    """Returns guesses from the last `count` periods, their median first, and how well they fit the last half hour."""
+    steps = np.arange(1 - GRID.hour, len(_AHEAD) + 2)[:, None, None]
+    places = WINDOW - 1 + steps - period[:, None] * np.arange(1, count + 1)
+    earlier = np.where(places >= 0, logs[np.arange(len(logs))[:, None], np.clip(places, 0, WINDOW - 1)], np.nan)
+    """[step, row, period]"""
+    typical, ahead = _median(earlier), slice(GRID.hour, -1)
+    misfit = logs[:, -GRID.hour :] - typical[: GRID.hour].T
+    return [
+        typical[ahead] + np.nan_to_num(_median(misfit)),
+        typical[ahead] + misfit[:, -2:].mean(axis=1),
+        earlier[ahead, :, 0],
+        np.fmin.reduce(earlier[ahead, :, :3], axis=2),
+        np.fmax(typical[GRID.hour - 1 : -2], typical[GRID.hour + 1 :]),
+        np.abs(misfit[:, -6:]).mean(axis=1),
+    ]
+
+
+def _steadiness(changes: Array) -> list[Array]:
+    """Returns measures that tell steady growth from a jump and from noise."""
+    measures = [np.cumprod(changes[:, ::-1] > 0, axis=1).sum(axis=1)]
+    for width in (2, 3, 6, 12):
+        latest = changes[:, -width:]
+        measures.append(np.nanmean(latest, axis=1) / (np.nanstd(latest, axis=1) + _LEAST_UNIT))
+    return measures
+
+
+def _straightness(gains: Array, floor: Array) -> Array:
+    """Returns the typical gain of a step, as a multiple of its deviation. One odd step changes little."""
+    typical = _median(gains)
+    deviation = np.nanmean(np.sqrt(np.abs(gains - typical[:, None])), axis=1) ** 2
+    return np.where(np.isnan(gains[:, -2]), 0.0, typical / (deviation + _LEAST_UNIT * floor))
+
+
+def _median(values: Array) -> Array:
+    """Returns the median of the known values along the last axis, or NaN. `np.nanmedian` is slow, and warns."""
+    rows = np.sort(values).reshape(-1, values.shape[-1])
+    known, row = np.count_nonzero(~np.isnan(rows), axis=1), np.arange(len(rows))
+    return np.reshape((rows[row, (known - 1) // 2] + rows[row, known // 2]) / 2, values.shape[:-1])
+
+
+def _slope(points: Array) -> Array:
+    steps = np.arange(points.shape[1]) - (points.shape[1] - 1) / 2
+    return np.asarray(points @ steps / (steps @ steps))
+
+
+def _continued_rise(window: Array) -> Array:
+    """Returns `[horizon, row]`: a bound for rows that are above all ten minutes of their past; else 0.
+
+    The trees' quantile is too low at the start of growth, because most such rises are noise. So the bound leaves room
+    for the rise of the last quarter of an hour to go on twice as fast, and to speed up as it has.
+    """
+    quarter = GRID.hour // 4
+    now, before, first = (window[:, -1 - quarters * quarter] for quarters in range(3))
+    is_new = now > np.fmax.reduce(np.minimum(window[:, 1:], window[:, :-1])[:, :-quarter], axis=1)
+    speeding = np.clip((now - before) / np.fmax(before - first, 1e-9), 1, 3)
+    return np.where(is_new, now + 2 * (now - before) * _AHEAD / quarter * speeding ** (_AHEAD / len(_AHEAD)), 0.0)
 
 
 def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
@@ -82,11 +163,11 @@ def forecast(trees: Trees, window: Array) -> tuple[Array, Array]:
     spread = np.zeros(median.shape)
     rows = np.flatnonzero(~np.isnan(window[:, -LEAST_STEPS]))
     if rows.size:
-        day = LastDay.of(window[rows])
-        for number, horizon in enumerate(GRID.horizons):
-            middle, upper = trees.quantiles(number, day.features(horizon))
-            median[number, rows] = np.maximum(window[rows, -1] + middle * day.scale, 0.0)
-            spread[number, rows] = (upper - middle) * day.scale
+        features = ShapeFeatures.of(window[rows])
+        middle, upper = map(features.traffic, trees.quantiles(0, features.table))
+        upper = np.maximum(upper, _continued_rise(window[rows]))
+        upper = np.minimum(upper, _WIDEST * np.maximum(middle, np.nanmax(window[rows], axis=1)))
+        median[:, rows], spread[:, rows] = middle, upper - middle
     return median, spread
 
 

@@ -25,7 +25,7 @@ MEDIAN: Final = 0.5
 UPPER: Final = 0.9
 QUANTILES: Final = (MEDIAN, UPPER)
 ROUNDS: Final = 110
-"""Limit for forecasting 2,000 partitions within a fifth of a second."""
+"""Limit for forecasting 2,000 partitions within half a second."""
 _LEAVES: Final = 47
 _ROWS_FOR_TWO_THREADS: Final = 500
 """Two threads give the same results faster; the trees take most of a large forecast's time."""
@@ -130,6 +130,6 @@ def load_library() -> Any:
     except (ImportError, OSError) as error:
         raise TreesUnavailableError(
             f"LightGBM cannot be loaded ({error}); forecasts use the simple baselines. "
-            "If libgomp.so.1 is missing, install it: apt-get install libgomp1, or dnf install libgomp."
+            "Install its OpenMP library: apt-get install libgomp1, dnf install libgomp, or brew install libomp."
         ) from error
     return lightgbm

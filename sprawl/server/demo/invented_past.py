@@ -17,7 +17,7 @@ from sprawl.intelligence.load.meter import Carried, Span
 from sprawl.intelligence.load.report import HOUR, MINUTE_MS, pack
 from sprawl.operations.layout import Placed
 from sprawl.operations.offsets import Partition
-from sprawl.server.demo.shop import BATCHES_A_SECOND, RECORD_BYTES, SALE_RECORDS, USUAL_RECORDS
+from sprawl.server.demo.shop import BATCHES_A_SECOND, RECORD_BYTES, SALE_RECORDS, USUAL_RECORDS, big_customer_records
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.records import Record, build_batch
 
@@ -30,10 +30,18 @@ _NIGHT: Final = 0.4
 """Part of the traffic that is missing twelve hours from now."""
 
 
-def reports_of(node: int, placed: Sequence[Placed], on_sale: Collection[Partition], now: int, sale: int) -> bytes:
+def reports_of(
+    node: int,
+    placed: Sequence[Placed],
+    on_sale: Collection[Partition],
+    now: int,
+    sale: int,
+    growing: Partition | None = None,
+) -> bytes:
     """Returns a node's reports up to the minute `now`, as record batches.
 
-    The partitions `on_sale` have had an hour of sale each day, at the time of day of the minute `sale`.
+    The partitions `on_sale` have had an hour of sale each day, at the time of day of the minute `sale`. The partition
+    `growing` has the big customer.
     """
     random = Random(node)  # noqa: S311 - noise that is the same in each demo
     led = [partition for partition in placed if partition.leader == node]
@@ -44,7 +52,8 @@ def reports_of(node: int, placed: Sequence[Placed], on_sale: Collection[Partitio
         for partition in led:
             is_sale = (partition.topic, partition.partition) in on_sale and (minute - sale) % _DAY < HOUR
             batches, followers = 60 * BATCHES_A_SECOND, len(partition.replicas) - 1
-            size = batches * (SALE_RECORDS if is_sale else USUAL_RECORDS) * RECORD_BYTES * _FRAMING
+            extra = big_customer_records(minute - now + 1) if (partition.topic, partition.partition) == growing else 0
+            size = batches * (extra + (SALE_RECORDS if is_sale else USUAL_RECORDS)) * RECORD_BYTES * _FRAMING
             size = round(size * wave * random.gauss(1, _NOISE))
             carried[partition.topic_id, partition.partition] = Carried(
                 size, followers * size, batches, followers * batches

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sysconfig
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Mapping
 from contextlib import suppress
@@ -20,6 +21,12 @@ NEWCOMER: Final = FIRST_NODES + 1
 HTTP_ABOVE: Final = 552
 """Distance from a node's port to its HTTP port, as for `sprawl start`."""
 _LOG_LINES: Final = 5
+
+
+def admin_program() -> str:
+    """Returns `sprawl-admin` with its directory, because another terminal may have another PATH."""
+    beside = Path(sysconfig.get_path("scripts"), "sprawl-admin")
+    return str(beside) if beside.exists() else beside.name
 
 
 class DemoNodes:

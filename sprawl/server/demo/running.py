@@ -4,26 +4,36 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import sys
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Final
 
 from sprawl.admin.session import connected
 from sprawl.admin.target import Target
+from sprawl.intelligence.forecast.trees import TreesUnavailableError, load_library
+from sprawl.runtime.pauses import set_within
 from sprawl.server.demo.nodes import FIRST_NODES, DemoNodes
 from sprawl.server.demo.shop import Shop
 from sprawl.server.demo.story import SETTINGS, DemoError, DemoStory, Narrator
 from sprawl.server.supervisor import ports_in_use
 
 _TIMEOUT: Final = 20.0
+_OFFER_SECONDS: Final = 30.0
 
 
-def run_demo(port: int, write: Callable[[str], None]) -> bool:
-    """Returns False if a signal has ended it. Raises `DemoError`, `ClusterRefusedError`, `ConfigError`, `OSError`."""
+def run_demo(port: int, write: Callable[[str], None], *, keep: bool = False) -> bool:
+    """Returns False if it was interrupted. Raises `DemoError`, `ClusterRefusedError`, `ConfigError`, `OSError`."""
+    try:
+        load_library()
+    except TreesUnavailableError as problem:
+        raise DemoError(str(problem)) from None
+    is_told = False
 
     async def until_signal() -> None:
+        nonlocal is_told
         task = asyncio.current_task()
         assert task is not None, "a coroutine runs in a task"
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -31,12 +41,27 @@ def run_demo(port: int, write: Callable[[str], None]) -> bool:
         with TemporaryDirectory(prefix="sprawl-demo-") as directory:
             async with started(Path(directory), port, write) as (story, _):
                 await story.tell()
+                is_told = True
+                if keep or await _wants_to_keep(write):
+                    await story.keep_running()
 
-    try:
+    with suppress(asyncio.CancelledError):
         asyncio.run(until_signal())
-    except asyncio.CancelledError:
+    return is_told
+
+
+async def _wants_to_keep(write: Callable[[str], None]) -> bool:
+    if not sys.stdin or not sys.stdin.isatty():
+        write("\nWith --keep, the cluster would keep running now.")
         return False
-    return True
+    write(f"\nPress Enter within {_OFFER_SECONDS:.0f} s to keep the cluster running.")
+    loop, pressed = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(sys.stdin, pressed.set)
+    try:
+        await set_within(pressed, _OFFER_SECONDS)
+    finally:
+        loop.remove_reader(sys.stdin)
+    return pressed.is_set() and bool(sys.stdin.readline())
 
 
 @asynccontextmanager

@@ -27,7 +27,15 @@ USUAL_RECORDS: Final = 5
 """Records in a batch."""
 SALE_RECORDS: Final = 100
 RECORD_BYTES: Final = 500
+BIG_CUSTOMER: Final = b"customer-42"
+_GROWTH_MINUTES: Final = 45
+"""The big customer's orders grow for this long before the demo, and as long again."""
 _ARTICLES: Final = ("tea", "coffee", "cocoa", "honey", "bread", "olives", "cheese")
+
+
+def big_customer_records(minutes: float) -> float:
+    """Returns the big customer's records in a batch, so many minutes after the demo's start."""
+    return 3 * USUAL_RECORDS * min(max(1 + minutes / _GROWTH_MINUTES, 0), 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +59,9 @@ class Shop:
         self.refused = 0
         """Records that got an error in place of an acknowledgement."""
         self.on_sale: Collection[Partition] = ()
+        self.growing: Partition | None = None
+        """The partition of the big customer."""
+        self._began_ms = cluster.now_ms()
 
     def ends(self) -> dict[Partition, int]:
         """Returns the number of acknowledged records of each partition."""
@@ -77,9 +88,13 @@ class Shop:
         clock = asyncio.get_running_loop()
         writer, due = Writer(self._cluster, partition[0], Codec.NONE), clock.time()
         while True:
-            values = list(self._values(SALE_RECORDS if partition in self.on_sale else USUAL_RECORDS))
+            keys: list[bytes | None] = [None] * (SALE_RECORDS if partition in self.on_sale else USUAL_RECORDS)
+            if partition == self.growing:
+                keys += [BIG_CUSTOMER] * round(big_customer_records((self._cluster.now_ms() - self._began_ms) / 60_000))
+            values = list(self._values(len(keys)))
+            lines = [RecordLine(key, value, partition=partition[1]) for key, value in zip(keys, values, strict=True)]
             try:
-                batches = await writer.write([RecordLine(None, value, partition=partition[1]) for value in values])
+                batches = await writer.write(lines)
             except ClusterRefusedError:
                 self.refused += len(values)
                 writer = Writer(self._cluster, partition[0], Codec.NONE)

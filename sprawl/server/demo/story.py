@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import textwrap
 from asyncio.tasks import sleep
 from collections import Counter
@@ -10,14 +11,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from typing import Final, TypeVar
 
+from sprawl.admin.output import visible
 from sprawl.admin.session import Session
 from sprawl.contract.balancer import BalancerState, ClusterForecast, MadeMoves, MoveRow, PlanApproval
 from sprawl.contract.gossip import GossipFinding
-from sprawl.contract.hotspots import ClusterHotspots, Hotspot, HotspotSource
+from sprawl.contract.hotspots import ClusterHotspots, Hotspot
 from sprawl.contract.topics import NewTopic
 from sprawl.intelligence.load.report import MINUTE_MS
 from sprawl.operations.errors import ClusterRefusedError
-from sprawl.operations.hotspots import HOTSPOTS_ROUTE, course_chart
+from sprawl.operations.hotspots import HOTSPOTS_ROUTE, cause_notes, course_chart
 from sprawl.operations.layout import Placed, layout
 from sprawl.operations.offsets import Partition
 from sprawl.operations.record_reading import Reader
@@ -25,7 +27,7 @@ from sprawl.operations.tiered import list_tiered, topic_tiers
 from sprawl.operations.topics import create_topic
 from sprawl.runtime.tasks import cancel_all
 from sprawl.server.demo import invented_past
-from sprawl.server.demo.nodes import FIRST_NODES, NEWCOMER, DemoNodes
+from sprawl.server.demo.nodes import FIRST_NODES, NEWCOMER, DemoNodes, admin_program
 from sprawl.server.demo.shop import (
     BATCHES_A_SECOND,
     PARTITIONS,
@@ -47,7 +49,7 @@ SETTINGS: Final = {
     "sprawl.capacity.network.bytes": str(NETWORK_BYTES),
     "sprawl.balancer.interval.ms": "10000",
     "sprawl.weight.ramp.step.ms": "3000",
-    "sprawl.forecast.note": f"demo: the last {invented_past.DAYS} days of load are invented; the rest is real",
+    "sprawl.forecast.note": f"demo: the last {invented_past.DAYS} days of traffic are invented; the rest is real",
 }
 """These make a cluster do in minutes, and with little traffic, what otherwise takes hours."""
 _TOPIC_SETTINGS: Final = {
@@ -56,7 +58,6 @@ _TOPIC_SETTINGS: Final = {
     "local.retention.ms": "20000",
     "min.insync.replicas": "2",
 }
-_LIGHTGBM: Final = (HotspotSource.TRAINED, HotspotSource.BLEND, HotspotSource.SHIPPED)
 _SALE_BYTES: Final = 0.8 * FIRST_NODES * BATCHES_A_SECOND * SALE_RECORDS * RECORD_BYTES
 """Bytes per second, in and out, from which a partition's report covers most of a minute of the sale."""
 _STEP_MINUTES: Final = 5
@@ -120,6 +121,7 @@ class DemoStory:
         selling = asyncio.create_task(self._shop.run())
         try:
             await self._tiers()
+            await self._growth()
             await self._forecast(on_sale)
             await self._move()
             await self._sale(on_sale, sale_ms)
@@ -143,17 +145,20 @@ class DemoStory:
             await create_topic(self._session, NewTopic(name, PARTITIONS, FIRST_NODES, _TOPIC_SETTINGS))
         placed = await self._until("leaders of all partitions", self._settled)
         self._say(f"The DHT has placed the topics {' and '.join(TOPICS)}, with three replicas. {_leaders(placed)}")
-        self._say("Join in from another terminal:")
-        broker = self._nodes.bootstrap[0]
-        self._narrator.show(
-            [
-                f"http://{self._nodes.http}/console/",
-                f"sprawl-admin hotspots -b {broker}",
-                f"kcat -b {broker} -t orders -C -o end",
-                f"echo hello | kcat -b {broker} -t orders -P",
-            ]
-        )
+        self._invite()
         return placed
+
+    def _invite(self) -> None:
+        admin = f"{shlex.quote(admin_program())} -b {self._nodes.bootstrap[0]}"
+        self._say(f"Open http://{self._nodes.http}/console/ in a browser, or join in from another terminal:")
+        self._narrator.show([admin, f"{admin} hotspots", f"{admin} topic produce orders --value hello"])
+
+    async def keep_running(self) -> None:
+        """Runs until it is cancelled."""
+        self._say("The cluster and the shop keep running, without the killed node. Ctrl-C removes it all.")
+        self._invite()
+        self._shop.on_sale = ()
+        await self._shop.run()
 
     async def _invent_past(self, placed: Sequence[Placed]) -> tuple[list[Partition], int]:
         """Returns two partitions with one leader, and the time of today's sale on them."""
@@ -162,11 +167,17 @@ class DemoStory:
         on_sale = [(partition.topic, partition.partition) for partition in clicks if partition.leader == leader][:2]
         now = self._session.now_ms() // MINUTE_MS
         sale = -(-(now + _LEAD_MINUTES) // _STEP_MINUTES) * _STEP_MINUTES
-        reports = {node: invented_past.reports_of(node, placed, on_sale, now, sale) for node in range(1, NEWCOMER)}
-        for node, batches in reports.items():
+        others = (partition for partition in placed if partition.topic == "orders" and partition.leader != leader)
+        growing = self._shop.growing = "orders", next((partition.partition for partition in others), 0)
+        # The present minute is invented too, because the shop misses its start, and that would look like a fall.
+        reports = [
+            invented_past.reports_of(node, placed, on_sale, now + 1, sale, growing) for node in range(1, NEWCOMER)
+        ]
+        for node, batches in enumerate(reports, 1):
             invented_past.give(self._nodes.data_dir(node), batches, now)
         self._say(
-            f"INVENTED: the load of the last {invented_past.DAYS} days. Each day, a sale multiplied the traffic of "
+            f"INVENTED: the traffic of the last {invented_past.DAYS} days, up to the end of this minute. "
+            f"{_names([growing])} began to grow in the last hour. Each day, a sale multiplied the traffic of "
             f"{_names(on_sale)} by {SALE_RECORDS // USUAL_RECORDS} for an hour. Today's sale is due in "
             f"{self._minutes_to(sale * MINUTE_MS)} min. All that follows is real."
         )
@@ -200,20 +211,32 @@ class DemoStory:
             lines.append(f"{topic.name:8}" + "".join(f"{cell:>10}" for cell in cells))
         self._narrator.show(lines)
 
+    async def _growth(self) -> None:
+        self._narrator.chapter("One partition grows as never before, and one key is the cause")
+
+        async def sampled() -> list[Hotspot]:
+            answer = await self._session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
+            rows = (row for row in answer.hotspots if (row.topic, row.partition) == self._shop.growing)
+            return [row for row in rows if row.cause and row.course.ahead]
+
+        self._say("No earlier day has this growth, so no simple baseline can continue it. The first forecast:")
+        (hotspot,) = await self._until("the first forecast", sampled)
+        self._say(hotspot.text)
+        causes = [f"{title}: {text}" for title, text in cause_notes(hotspot) if title in ("keys", "producers", "helps")]
+        self._narrator.show([*course_chart(hotspot), *map(visible, causes)])
+
     async def _forecast(self, on_sale: Sequence[Partition]) -> None:
-        self._narrator.chapter("LightGBM foresees a hotspot, from the invented days")
+        self._narrator.chapter("The sale is foreseen, from the invented days")
 
         async def foreseen() -> list[Hotspot]:
             plan = (await self._balancer()).plan
             if plan is None or not any(move.minutes for move in plan.moves):
                 return []
             answer = await self._session.http("GET", HOTSPOTS_ROUTE, answer=ClusterHotspots)
-            hotspots = [hotspot for hotspot in answer.hotspots if (hotspot.topic, hotspot.partition) in on_sale]
-            is_learned = any(hotspot.course.source in _LIGHTGBM for hotspot in hotspots)
-            return hotspots if is_learned else []
+            return [hotspot for hotspot in answer.hotspots if (hotspot.topic, hotspot.partition) in on_sale]
 
-        self._say("The controller trains its model on the history. The forecast knows nothing else of the sale.")
-        hotspots = await self._until("a warning by LightGBM, and a plan", foreseen)
+        self._say("Each figure comes from the source with the smallest recent errors, which may be a simple baseline.")
+        hotspots = await self._until("a warning, and a plan", foreseen)
         for hotspot in hotspots:
             self._say(hotspot.text)
         self._narrator.show(course_chart(hotspots[0]))
@@ -242,7 +265,7 @@ class DemoStory:
             self._say(f"Waiting {self._minutes_to(sale_ms)} min for the sale. This is the time to open the console.")
             await sleep((sale_ms - self._session.now_ms()) / 1000)
         self._shop.on_sale = on_sale
-        self._say(f"The sale begins on {_names(on_sale)}. The nodes report their load once a minute.")
+        self._say(f"The sale begins on {_names(on_sale)}. The nodes report their traffic once a minute.")
 
         async def measured() -> BalancerState | None:
             forecast = await self._session.http("GET", "/v1/forecast", answer=ClusterForecast)

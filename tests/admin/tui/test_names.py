@@ -43,7 +43,7 @@ def test_aliases_lead_to_one_screen_each() -> None:
 def test_the_command_that_a_screen_names_can_be_said(name: str) -> None:
     about = "User:x topic x" if name == "security" else "x"
     words = shlex.split(view_of(f"{name} {about}").command)
-    command = COMMANDS[words[0], words[1]]
+    command = COMMANDS[tuple(words[:2])]
     command.make_context("", words[2:])  # raises where an option or argument is not known
 
 

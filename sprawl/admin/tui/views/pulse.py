@@ -20,7 +20,7 @@ from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.doctor.kinds import brokers_named
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import events
-from sprawl.operations.hotspots import record_text
+from sprawl.operations.hotspots import record_text, when_text
 from sprawl.operations.layout import Placed, leaders
 from sprawl.operations.listings import registered_brokers
 from sprawl.operations.quorum import describe_quorum
@@ -100,8 +100,9 @@ def health_note(
 
 def hotspot_notes(answer: ClusterHotspots) -> list[Note]:
     tone = Tone.WARNING if answer.hotspots else Tone.FAINT if answer.at is None else Tone.PLAIN
-    more = f" ({len(answer.hotspots) - 1} more: `sprawl-admin hotspots`)" if len(answer.hotspots) > 1 else ""
-    notes = [Note("hotspot", answer.summary + more, tone)]
+    names = ", ".join(f"{hotspot.name} {when_text(hotspot)}" for hotspot in answer.hotspots[:3])
+    more = f" and {len(answer.hotspots) - 3} more" if len(answer.hotspots) > 3 else ""
+    notes = [Note("hotspot", f"{names}{more}; see :hotspots" if names else answer.summary, tone)]
     if answer.record is not None:
         notes.append(Note("record", record_text(answer.record), Tone.FAINT))
     if answer.note:
