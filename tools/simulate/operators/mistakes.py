@@ -168,12 +168,19 @@ async def _start_copy(world: OperatorWorld, member: SimulatedMember, disk: Simul
 
 
 async def _until_whole(world: OperatorWorld) -> None:
-    def is_whole() -> bool:
+    def behind() -> list[str]:
         topics = world.image.topics.values() if world.image else ()
-        in_sync = all(len(part.isr) == len(part.replicas) for topic in topics for part in topic.partitions)
-        return in_sync and all(member.ready for member in world.members)
+        return [member.name for member in world.members if not member.ready] + [
+            f"{topic.name}-{partition.index} (in sync: {partition.isr} of {partition.replicas})"
+            for topic in topics
+            for partition in topic.partitions
+            if len(partition.isr) < len(partition.replicas)
+        ]
 
-    await world.until("all replicas are in sync", is_whole)
+    try:
+        await world.until("all replicas are in sync", lambda: not behind())
+    except HistoryError as timeout:
+        raise HistoryError(f"{timeout}; behind are {behind()}") from None
 
 
 # -- settings ---------------------------------------------------------------------------------------------------------
