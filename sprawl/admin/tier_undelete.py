@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
+from operator import attrgetter
 from pathlib import Path
 
 from sprawl.admin.kafka_logs import KafkaPartition
@@ -38,6 +39,20 @@ def notes_of_topic(
             f"several topics had the name {topic}: name one of the ids {', '.join(ids)}", CONFLICT
         )
     return wanted
+
+
+def offsets_in(notes: Iterable[TrashNote]) -> dict[int, list[range]]:
+    """Returns the unbroken ranges of offsets of each partition. Leaves out segments without a manifest."""
+    ranges = defaultdict[int, list[range]](list)
+    for note in sorted(notes, key=attrgetter("partition", "base_offset")):
+        if note.end_offset is None:
+            continue
+        known = ranges[note.partition]
+        if known and note.base_offset <= known[-1].stop:
+            known[-1] = range(known[-1].start, max(known[-1].stop, note.end_offset))
+        else:
+            known.append(range(note.base_offset, note.end_offset))
+    return dict(ranges)
 
 
 async def download(

@@ -4,6 +4,9 @@
     topics/<topic id>/<partition>/<offset>-<id>.manifest   goes at once, so that no restore takes the segment
     trash/<topic id>/<partition>/<offset>-<id>.json        the note: what the segment was, why it goes, and when
 
+A segment that retention deletes also stays as long as the earlier ones of its partition. After a mistyped
+`retention.ms`, the newest records would otherwise be gone within minutes.
+
 A note is put first and deleted last, and needs no other state. `trash_keeper.py` ends the stays, and
 `trash_reading.py` brings records back.
 """
@@ -108,6 +111,18 @@ class SegmentTrash:
         self.longest_ms = longest_ms
         self.notes: dict[str, TrashNote] = {}
         """The notes that this node has written or read, by the names of their segments."""
+        self._last_expired: dict[TopicIdPartition, TrashNote] = {}
+        """For each partition, the note of retention that stays longest."""
+
+    def remember(self, note: TrashNote) -> None:
+        self.notes[note.name] = note
+        if note.reason == TrashReason.RETENTION and note.until_ms >= self._last_expired.get(note.key, note).until_ms:
+            self._last_expired[note.key] = note
+
+    def forget(self, name: str) -> None:
+        note = self.notes.pop(name, None)
+        if note is not None and self._last_expired.get(note.key) == note:
+            del self._last_expired[note.key]
 
     async def discard(self, name: str, reason: TrashReason) -> None:
         """Moves a segment to the trash. A repetition keeps the first note. Raises `StoreError`."""
@@ -118,14 +133,14 @@ class SegmentTrash:
         await self._confirm()
         with suppress(PreconditionFailed):
             await self._store.put(_in_trash(name) + _NOTE, msgspec.json.encode(note), if_absent=True)
-            self.notes[name] = note
+            self.remember(note)
         await delete_objects(self._store, [name + MANIFEST], self._confirm)
 
     async def erase(self, name: str) -> None:
         """Deletes a segment for good. Raises `StoreError`."""
         await delete_objects(self._store, [name + MANIFEST, name + LOG], self._confirm)
         await delete_objects(self._store, [_in_trash(name) + _NOTE], self._confirm)
-        self.notes.pop(name, None)
+        self.forget(name)
 
     async def _note_of(self, name: str, reason: TrashReason) -> TrashNote | None:
         """Returns None if the bucket has no records of the segment."""
@@ -137,6 +152,9 @@ class SegmentTrash:
         assert parsed is not None, "the name of a segment"
         topic_id, partition, segment_id = parsed
         now_ms = self._runtime.clock.agreed_ms()
+        stay_ms = abs(now_ms - stored.modified_ms)
+        if reason is TrashReason.RETENTION and (earlier := self._last_expired.get((topic_id, partition))):
+            stay_ms = max(stay_ms, earlier.until_ms - now_ms)
         note = TrashNote(
             topic_id=topic_id,
             partition=partition,
@@ -147,7 +165,7 @@ class SegmentTrash:
             node=self._node_id,
             stored_ms=stored.modified_ms,
             deleted_ms=now_ms,
-            until_ms=now_ms + min(abs(now_ms - stored.modified_ms), self.longest_ms()),
+            until_ms=now_ms + min(stay_ms, self.longest_ms()),
         )
         try:
             manifest = await self._runtime.in_thread(partial(Manifest.parse, await self._store.get(name + MANIFEST)))

@@ -84,7 +84,7 @@ class TrashKeeper:
         over: list[TrashNote] = []
         async for name, note in in_turns(list(self._trash.notes.items())):
             if not self._keeps(note.key, led):
-                self._trash.notes.pop(name, None)
+                self._trash.forget(name)
                 continue
             sizes[note.topic_id] += note.size
             if self._is_over(note, led.get(note.key)):
@@ -107,8 +107,8 @@ class TrashKeeper:
             and (parsed := parse_object_name(name + LOG))
             and self._keeps(parsed[:2], led)
         ]
-        notes = await read_notes(self._bucket.store, unread)
-        self._trash.notes.update({note.name: note async for note in in_turns(notes)})
+        async for note in in_turns(await read_notes(self._bucket.store, unread)):
+            self._trash.remember(note)
 
     def _is_over(self, note: TrashNote, partition: Partition | None) -> bool:
         if self._clock.expiry_ms() >= min(note.until_ms, note.deleted_ms + self._trash.longest_ms()):

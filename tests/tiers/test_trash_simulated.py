@@ -7,6 +7,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.admin.tier_undelete import offsets_in
 from sprawl.metadata.image import ConfigKind
 from sprawl.tiers.segments import LOG, ROOT
 from sprawl.tiers.trash import TRASH, TrashNote
@@ -58,6 +59,22 @@ def test_segments_stay_as_long_as_they_had_existed_also_over_a_restart():
         report = await verify(world.store, world.world.driver.runtime, deep=False, orphan_seconds=20, progress=print)
         assert not report.findings
         await asyncio.sleep(30)
+        assert not objects_of_records(world)
+
+    tell(1, story, settings=WITH_TRASH)
+
+
+def test_newest_records_stay_as_long_as_the_older_ones_that_retention_took():
+    async def story(world):
+        await mistype_retention(world)
+        newest = await write(world, 0, 10)
+        await asyncio.sleep(45)
+        first, second, *others = notes = await read_trash(world.store)
+        end = world.leader.log.log_end_offset
+        assert end > max(newest.acknowledged.values()) > 60
+        assert offsets_in(notes) == {0: [range(end)]}
+        assert offsets_in([first, *others]) == {0: [range(second.base_offset), range(second.end_offset, end)]}
+        await asyncio.sleep(40)
         assert not objects_of_records(world)
 
     tell(1, story, settings=WITH_TRASH)

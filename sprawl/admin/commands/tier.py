@@ -164,7 +164,7 @@ def tier_undelete(
     Example: `sprawl-admin tier undelete orders --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.admin.tier_undelete import download, notes_of_topic
+    from sprawl.admin.tier_undelete import download, notes_of_topic, offsets_in
     from sprawl.admin.topic_import import ImportRequest, examined, imported
     from sprawl.tiers.trash_reading import read_trash, trash_rows
 
@@ -196,6 +196,13 @@ def tier_undelete(
     except ClusterRefusedError as problem:
         fail_by(problem)
     typer.echo(f"{sum(row.records for row in rows)} records are back in the topic {name}", err=True)
+    for index, ranges in offsets_in(notes).items():
+        offsets = ", ".join(f"{part.start} to {part.stop - 1}" for part in ranges)
+        typer.echo(f"partition {index}: the trash had whole segments for the offsets {offsets}", err=True)
+    typer.echo(
+        "Records reach the trash about two minutes after their deletion. If some are missing, repeat this with --as.",
+        err=True,
+    )
     if undecided := sum(row.undecided for row in rows):
         typer.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
 
