@@ -3,7 +3,8 @@
 The rules:
 
 - A leader comes from the in-sync set, or else from the eligible leader replicas (KIP-966). Otherwise there is none.
-  Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering.
+  Only `unclean.leader.election.enable` allows another replica, which is then marked as recovering. The topics
+  of events and loads also get such a leader once no replica is eligible, because waiting brings nothing back.
 - The in-sync set contains the replicas that have all committed records. It shrinks when a member is fenced. A member
   that leaves a set smaller than min.insync.replicas stays eligible, because the high watermark stands still then and
   nothing is committed without it (strict min ISR). Once the set is large enough, no other replica is eligible.
@@ -26,7 +27,7 @@ from dataclasses import dataclass
 from itertools import islice
 from typing import Final
 
-from sprawl.metadata.image import BrokerImage, MetadataImage, Move, PartitionImage, TopicImage
+from sprawl.metadata.image import EVENTS_TOPIC, LOAD_TOPIC, BrokerImage, MetadataImage, Move, PartitionImage, TopicImage
 from sprawl.metadata.machines import neighbours
 from sprawl.metadata.records import (
     NO_LEADER,
@@ -36,6 +37,7 @@ from sprawl.metadata.records import (
 from sprawl_protocol.primitives import NO_ID
 
 _UNCHANGED: Final = PartitionChangeRecord()
+_EXPENDABLE: Final = (EVENTS_TOPIC, LOAD_TOPIC)
 Active = Callable[[int], bool]
 
 
@@ -104,9 +106,11 @@ def changed(
     eligible = _eligible(partition, min_isr, in_sync, move.replicas, without)
     ranked = _ranked(_ranked(move.replicas, last_choice), rules.slow)
     leader = _leader(partition, ranked, in_sync, eligible, active, prefer_first=prefer_first)
+    if unclean is None:
+        unclean = rules.unclean_elections or (topic.name in _EXPENDABLE and not eligible)
     if leader != NO_LEADER:
         election = _clean_election(leader, in_sync, eligible, min_isr)
-    elif (rules.unclean_elections if unclean is None else unclean) and any(map(usable, move.replicas)):
+    elif unclean and any(map(usable, move.replicas)):
         leader = next(filter(usable, move.replicas))
         election = _LeaderChoice(leader, (leader,), (), recovering=True)
     else:

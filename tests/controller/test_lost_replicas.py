@@ -9,7 +9,7 @@ import pytest
 
 from sprawl.controller import isr_changes
 from sprawl.controller.isr_changes import IsrChange, alter_partition
-from sprawl.controller.leadership import LeadershipRules, disk_lost
+from sprawl.controller.leadership import LeadershipRules, changed, disk_lost
 from sprawl.metadata.image import LOST, OFFLINE, MetadataImage, PartitionImage
 from sprawl.metadata.records import PartitionRecord, TopicRecord
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -144,3 +144,13 @@ def test_assigning_unknown_replica_directory_is_refused(
     with pytest.raises(ApiError) as refusal:
         isr_changes.assign_directory(cluster(), broker, directory, topic, index, rules)
     assert refusal.value.code is code
+
+
+@pytest.mark.parametrize(
+    ("name", "goes_on"), [("__sprawl_events", True), ("__sprawl_load", True), ("__consumer_offsets", False)]
+)
+def test_only_events_and_loads_go_on_without_their_last_complete_replica(name, goes_on):
+    topic = replace(cluster(isr=(1,)).topics["orders"], name=name)
+    away = changed(topic, topic.partitions[0], rules(topic), lambda broker: broker != 1)
+    wiped = changed(topic, topic.partitions[0], rules(topic), lambda broker: True, without=[1])
+    assert (away.leader, wiped.leader) == (-1, 2 if goes_on else -1)

@@ -85,6 +85,7 @@ class MistakeStory(OperatorWorld):
             nodes=nodes,
             replicas=nodes,
             min_isr=min(nodes, 2),
+            loses_replicas=step is revert_voter,
             tiered=step not in (revert_voter, start_clone) or rng.random() < 0.4,
             fault_pause=rng.choice([4.0, 15.0]),
         )

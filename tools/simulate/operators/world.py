@@ -66,6 +66,8 @@ class OperatorStory:
     replicas: int = 3
     """Replicas of the applications' topics; -1 for the cluster's default."""
     min_isr: int = 2
+    loses_replicas: bool = False
+    """True if a disk is wiped while no other node runs."""
     tiered: bool = False
     diskless: Sequence[str] = ()
     """Names of topics."""
@@ -144,6 +146,7 @@ class OperatorWorld(Story):
             self._settings_of_workload,
             replicas=story.replicas,
             min_isr=story.min_isr,
+            loses_replicas=story.loses_replicas,
         )
 
     def _settings_of_workload(self, topic: str) -> Mapping[str, str]:

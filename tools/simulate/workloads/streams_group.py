@@ -25,7 +25,7 @@ from sprawl_protocol.messages import (
     StreamsGroupHeartbeatRequest,
     StreamsGroupHeartbeatResponse,
 )
-from sprawl_protocol.messages.streams_groups import Subtopology, TaskIds, TopicInfo, Topology
+from sprawl_protocol.messages.streams_groups import KeyValue, Subtopology, TaskIds, TopicInfo, Topology
 from tools.history.ledger import HistoryError
 from tools.simulate.clients import create
 from tools.simulate.commits import CommitJournal
@@ -73,7 +73,9 @@ class SimulatedStreams(Workload):
 
     def _begin_history(self) -> None:
         self._history = TaskHistory(self._group, self._tasks)
-        changelog = TopicInfo(name=_CHANGELOG, replication_factor=max(self._stage.replicas, 0))
+        min_isr = KeyValue(key="min.insync.replicas", value=str(self._stage.min_isr))
+        settings = [min_isr] if self._stage.loses_replicas else []
+        changelog = TopicInfo(name=_CHANGELOG, replication_factor=max(self._stage.replicas, 0), topic_configs=settings)
         counts = Subtopology(subtopology_id=_SUBTOPOLOGY, source_topics=[RECORDS], state_changelog_topics=[changelog])
         topology = Topology(subtopologies=[counts])
         self._threads = [
