@@ -184,3 +184,25 @@ def test_nodes_move_one_by_one_with_their_old_seeds(secured, load):
         load.flows()
     quorum = secured.run("sprawl-admin quorum describe -o json")
     assert all(node.bootstrap in quorum for node in secured.nodes)
+
+
+def test_the_doctor_names_a_certificate_that_lacks_the_address(secured):
+    node = secured.nodes[2]
+    key_store = node.directory / "node.pem"
+    sound = key_store.read_bytes()
+    authority = NEW if NEW.pem in (node.directory / "ca.crt").read_text() else OLD
+
+    def untrusted():
+        findings = json.loads(secured.run("sprawl-admin cluster doctor -o json", exit_codes=(0, 7)))
+        return [finding for finding in findings if finding["kind"] == "broker-untrusted"]
+
+    secured.run(f"sprawl-admin cluster doctor --machine {node.directory.name} --wait")
+    assert not untrusted()
+    node.stop()
+    authority.sign("node", "elsewhere.test").pem(key_store)
+    node.settings["ssl.allow.san.changes"] = "true"
+    node.start()
+    [finding] = until("the finding", untrusted)
+    assert node.bootstrap in str(finding) and "mismatch" in str(finding)
+    key_store.write_bytes(sound)
+    until("the renewal", lambda: not untrusted(), pause=2)

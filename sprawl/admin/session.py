@@ -38,6 +38,7 @@ from sprawl.wire.client import (
     ClientError,
     KafkaClient,
     NotConnectedError,
+    UntrustedBrokerError,
     VersionRange,
 )
 from sprawl.wire.sasl import SaslError, prove
@@ -112,6 +113,7 @@ class Session:
         self._cluster_id: str | None = None
         self._http: dict[int, str | None] = {}
         """HTTP addresses of brokers; None for a broker without HTTP."""
+        self._refused_certificates: dict[int, str] = {}
         self.timeout_ms = int(min(timeout * 1000, INT32_MAX))
 
     async def ask(
@@ -150,6 +152,8 @@ class Session:
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
         async def answers(broker: int) -> bool:
+            if broker in self._refused_certificates and broker in self._others:
+                await self._others.pop(broker).close()  # the broker may have a new certificate by now
             try:
                 async with asyncio.timeout(_DIRECT_SECONDS + _SILENCE):
                     await self.ask(ApiVersionsRequest(), ApiVersionsResponse, broker, timeout=_SILENCE)
@@ -159,6 +163,9 @@ class Session:
 
         found = await asyncio.gather(*map(answers, brokers))
         return [broker for broker, answer in zip(brokers, found, strict=True) if not answer]
+
+    def refused_certificates(self) -> Mapping[int, str]:
+        return dict(self._refused_certificates)
 
     async def coordinator(self, group: str) -> int:
         """Returns the coordinator of a group. Raises `ClusterRefusedError`."""
@@ -395,6 +402,7 @@ class Session:
     async def _connect_to(self, broker: int) -> KafkaClient:
         """Raises `ClientError`, `ClusterRefusedError`."""
         address = await self.address(broker)
+        self._refused_certificates.pop(broker, None)
         if self._entry_node is None:
             return await _connect(self._runtime, self._target, *address)
         try:
@@ -404,6 +412,8 @@ class Session:
             direct_problem = f"{listeners.address(*address)}: no answer within {_DIRECT_SECONDS:g} s"
         except ClientError as problem:
             direct_problem = str(problem)
+            if isinstance(problem, UntrustedBrokerError):
+                self._refused_certificates[broker] = direct_problem
         try:
             return await self._tunnel(broker, (await self._any()).address, is_own=False)
         except ClientError as problem:

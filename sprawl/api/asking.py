@@ -246,6 +246,9 @@ class CallerQueries:
         silent = await self._cluster.silent()
         return [broker for broker in brokers if broker in silent]
 
+    def refused_certificates(self) -> Mapping[int, str]:
+        return {}  # a node does not connect as a client
+
     async def coordinator(self, group: str) -> int:
         """Raises `ClusterRefusedError`."""
         if OFFSETS_TOPIC not in self._cluster.services.image().topics:

@@ -6,7 +6,7 @@ rights of the caller.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Protocol, TypeVar
 
 from sprawl.contract.alerts import Alert
@@ -51,6 +51,10 @@ class ClusterQueries(Protocol):
 
     async def silent(self, brokers: Sequence[int]) -> list[int]:
         """Returns the brokers among `brokers` that do not answer within two seconds."""
+        ...
+
+    def refused_certificates(self) -> Mapping[int, str]:
+        """Returns why this client has refused the certificates at brokers' own addresses. Call `silent` first."""
         ...
 
     async def coordinator(self, group: str) -> int:

@@ -48,6 +48,10 @@ class NotConnectedError(ClientError):
     not_done = True
 
 
+class UntrustedBrokerError(NotConnectedError):
+    """This client refuses the broker's certificate."""
+
+
 class NotListeningError(NotConnectedError):
     """The machine is there and nothing listens: the process that is meant is not running."""
 
@@ -166,6 +170,8 @@ class KafkaClient:
                 _, self._protocol = await self._runtime.network.connect(_ClientProtocol, host, port, tls=self._tls)
         except TimeoutError:
             raise NotConnectedError(f"{self._peer}: no connection within {self._timeout:g} s") from None
+        except ssl.SSLCertVerificationError as problem:
+            raise UntrustedBrokerError(f"{self._peer}: {problem}") from None
         except OSError as problem:
             kind = NotListeningError if isinstance(problem, ConnectionRefusedError) else NotConnectedError
             reason = problem.strerror or str(problem) or "closed at once; it may not speak TLS"

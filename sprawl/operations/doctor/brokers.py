@@ -22,10 +22,17 @@ from sprawl.reporting.logs import HIDDEN
 
 BROKER_DOWN: Final = ProblemKind("broker-down", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-died")
 BROKER_SILENT: Final = ProblemKind("broker-silent", DoctorCheck.BROKERS, Level.CRITICAL, "operations.md#a-node-hangs")
+BROKER_UNTRUSTED: Final = ProblemKind(
+    "broker-untrusted", DoctorCheck.BROKERS, Level.WARNING, "security.md#certificates"
+)
 _WAKE: Final = "see why there is no answer from"
 
 
 def check_brokers(facts: Facts) -> Iterator[Finding]:
+    for broker, reason in facts.refused_certificates.items():
+        cause = f"clients with the settings of this command refuse its certificate ({reason})"
+        step = "give the broker a valid certificate for its advertised address, from an authority that clients trust"
+        yield BROKER_UNTRUSTED.about([Subject.broker(broker)], cause, step)
     for broker in (*facts.silent, *facts.fenced):
         subjects = [Subject.broker(broker)]
         start = f"start broker {broker} with its data directory; if it runs"

@@ -170,6 +170,7 @@ async def facts_of(
         lags={},
         settings=settings,
         silent=silent,
+        refused_certificates=cluster.refused_certificates(),
         hung=tuple(broker for broker in fenced if closed_ports.get(broker) is False),
         stopped=tuple(broker for broker in silent if closed_ports.get(broker)),
         loads=loads or (),

@@ -69,6 +69,8 @@ class Facts:
     """Fenced brokers whose port is not closed."""
     stopped: tuple[int, ...] = ()
     """Silent brokers whose port is closed. Without a controller, they are never fenced."""
+    refused_certificates: Mapping[int, str] = field(default_factory=dict)
+    """Reasons why the asking client refuses the certificates of brokers."""
     secret_files: Mapping[int, str] = field(default_factory=dict)
     """The secret's file of each broker that answers, or an empty text. Is only collected without a controller."""
     secret_rotation: SecretRotation | None = None
