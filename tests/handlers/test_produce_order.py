@@ -28,6 +28,7 @@ class Node:
 
     replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
     latest_producer = 0
+    tally = None
 
     def __init__(self) -> None:
         self.config = TopicConfig.of({"cleanup.policy": "compact"})

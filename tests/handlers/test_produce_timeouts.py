@@ -29,6 +29,7 @@ class Node:
     replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
     log = SimpleNamespace(config=TopicConfig())
     latest_producer = 0
+    tally = None
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         def unchecked(*_: Any) -> Any:
