@@ -60,7 +60,9 @@ def request(
         with _response(where, address, method, path, body, timeout) as response:
             content = json.loads(response.read() or b"null")
     except (OSError, http.client.HTTPException, ValueError) as problem:
-        raise ClusterRefusedError(f"{address} gives no answer: {problem}", UNREACHABLE) from None
+        may_need_tls = isinstance(problem, ConnectionResetError) and not address.startswith("https://")
+        advice = ". If the node has TLS, use --http https://HOST:PORT" if may_need_tls else ""
+        raise ClusterRefusedError(f"{address} gives no answer: {problem}{advice}", UNREACHABLE) from None
     if response.status >= 400:
         detail = content.get("detail", content.get("message", content)) if isinstance(content, dict) else content
         exit_code = _EXITS.get(response.status, REFUSED)

@@ -146,7 +146,7 @@ class ClusterBackup(Struct):
     cache_bytes: Annotated[Mapping[str, int] | None, "Read back from the bucket to disks; null: unknown."] = None
 
 
-AT_RISK_STEP: Final = "remove lifecycle rules that expire present objects, and check the bucket"
+AT_RISK_STEP: Final = "check the bucket; if objects are missing or expire, remove the lifecycle rule that deletes them"
 
 
 def rehearsal_text(seconds: float | None) -> str:

@@ -166,7 +166,8 @@ class Exchanges:
         now = self._runtime.clock.monotonic()
         if self._swim.reached(server.node_id, now) and self._log_limiter.due(("udp", server.node_id), now):
             log.warning(
-                "gossip: node %d answers over TCP but not over UDP: open UDP port %d on both nodes",
+                "gossip: node %d answers over TCP but not over UDP: open UDP port %d on both nodes. "
+                "If one has an IPv4 address and the other IPv6, let both listen on [::]",
                 server.node_id,
                 port,
             )
