@@ -123,7 +123,7 @@ def _joined(cells: Cells) -> Cells:
 
 _LISTS: Final = (list, tuple)
 _GAP: Final = "  "
-_CONTROL: Final = {
+CONTROL_ESCAPES: Final = {
     code: ascii(chr(code))[1:-1]
     for code in (*range(0x20), *range(0x7F, 0xA0), 0x2028, 0x2029, *range(0x202A, 0x202F), *range(0x2066, 0x206A))
 }
@@ -135,7 +135,7 @@ _IN_JSON: Final = {code: f"\\u{code:04x}" for code in range(0x7F, 0xA0)}
 def visible(value: object) -> str:
     """Returns the text of a cell. Clients choose names, so control characters in them must not reach the terminal."""
     text = "-" if value is None else str(value)
-    return text if text.isprintable() else text.translate(_CONTROL)
+    return text if text.isprintable() else text.translate(CONTROL_ESCAPES)
 
 
 def say(value: object) -> None:

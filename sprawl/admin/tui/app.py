@@ -7,18 +7,22 @@ In: a target, a name for it, whether anything may be changed. `show` opens a vie
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import ClassVar, TypeVar
+from typing import ClassVar, Final, TypeVar
 
 from msgspec import Struct
+from rich.segment import Segment
 from textual.app import App
 from textual.binding import Binding, BindingType
+from textual.color import Color
+from textual.filter import LineFilter
 from textual.widgets import Input
 
 from sprawl.admin.client_settings import BadSettings, client_settings, load
 from sprawl.admin.commands.profile import profiles_file
 from sprawl.admin.options import target_of
+from sprawl.admin.output import CONTROL_ESCAPES
 from sprawl.admin.schema_settings import registry_of_profile
 from sprawl.admin.session import Session, Target, connected
 from sprawl.admin.tui.command_line import offered, view_of
@@ -41,6 +45,18 @@ T = TypeVar("T")
 
 class _OpenApiDocument(Struct):
     paths: dict[str, object]
+
+
+class _WithoutControls(LineFilter):
+    """Keeps control characters in clients' names and keys from the terminal. They have no width in the layout."""
+
+    _DROPPED: Final = dict.fromkeys(CONTROL_ESCAPES)
+
+    def apply(self, segments: list[Segment], background: Color) -> list[Segment]:
+        return [Segment(text.translate(self._DROPPED), style, control) for text, style, control in segments]
+
+
+_WITHOUT_CONTROLS: Final = _WithoutControls()
 
 
 class AdminApp(App[None]):
@@ -72,6 +88,9 @@ class AdminApp(App[None]):
         self.remembered: dict[str, ViewContent] = {}
         """Last content of each view, so that a screen that is opened again shows it at once."""
         self._first = first
+
+    def get_line_filters(self) -> Sequence[LineFilter]:
+        return [*super().get_line_filters(), _WITHOUT_CONTROLS]
 
     def on_mount(self) -> None:
         self.show(view_of(self._first))
