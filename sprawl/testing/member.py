@@ -425,8 +425,10 @@ class _NodeRun:
         self._services = services
 
     def _die(self) -> None:
-        for task in asyncio.all_tasks(self._loop):  # before they notice and log their lost connections
-            task.cancel()
+        """Cancels the tasks after each has begun, so that no handler stays unawaited, and before they notice and log
+        their lost connections."""
+        for task in asyncio.all_tasks(self._loop):
+            self._loop.call_soon(task.cancel)
         self._runtime.die()
 
     def _unless_killed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import logging
 import os
 import socket
+import struct
 import threading
 import time
 from collections.abc import Iterator
@@ -278,3 +280,15 @@ def test_invalid_cluster_calls_are_refused() -> None:
             cluster.node(2)
         with pytest.raises(ClusterError, match="already been started"):
             cluster.start()
+
+
+def test_a_kill_under_requests_gives_the_suite_no_warning(recwarn):
+    all_metadata = struct.pack(">ihhihi", 14, 3, 1, 1, -1, -1)
+    with Cluster(1, in_memory=True) as cluster:
+        node = cluster.node(1)
+        with socket.create_connection((node.host, node.port)) as client:
+            client.sendall(all_metadata * 1000)
+            assert client.recv(1)
+            node.kill()
+    gc.collect()
+    assert not [warning for warning in recwarn if "never awaited" in str(warning.message)]
