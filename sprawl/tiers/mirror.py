@@ -7,7 +7,9 @@ must list the bucket first.
 
 For each partition the backup names the segments up to the first that is missing there, so that a restore finds a log
 without holes that ends earlier. If a segment was replaced by another copy of the same records, the backup names the
-former one until the new one has arrived. A page counts as one segment, which is there once all of its own are.
+former one until the new one has arrived. Behind the former copy of a compacted segment, it names only former
+copies, because a new one may have lost the tombstones of those records.
+A page counts as one segment, which is there once all of its own are.
 """
 
 from __future__ import annotations
@@ -155,13 +157,16 @@ class Mirror:
         if partition is None:
             return []
         named: list[Entry] = []
+        has_removed_records = False
         for entry in self._catalogs[key].chain:
-            there = [entry] if entry.segment.id in partition.there else _formerly(partition.spoken_of, entry)
+            is_usable = entry.segment.id in partition.there and not has_removed_records
+            there = [entry] if is_usable else _formerly(partition.spoken_of, entry)
             if not there:
                 if _was_paged_otherwise(partition.named, entry):
                     return partition.named
                 break
             named += there
+            has_removed_records |= sum(backed.segment.size for backed in there) != entry.segment.size
         partition.spoken_of = {_records(entry): entry for entry in named}
         partition.named = named
         return named

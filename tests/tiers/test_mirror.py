@@ -119,3 +119,21 @@ def test_segments_that_became_one_are_spoken_of_until_that_one_has_arrived() -> 
     assert due is not None
     mirror.copied(due)
     assert spoken_of(mirror) == [20, 30]
+
+
+def test_a_segment_without_its_tombstones_is_not_named_behind_one_that_still_has_their_values():
+    known = catalogs(10, 20)
+    mirror = Mirror(known)
+    mirror.answer_for([KEY])
+    mirror.found(KEY, ["id0", "id10"])
+    assert spoken_of(mirror) == [10, 20]
+    for start in (0, 10):
+        compacted = replace(segment(start, start + 10, id_=f"compacted{start}"), size=50)
+        known.apply(record("copy-started", compacted))
+        known.apply(record("copy-finished", compacted, replaces=f"id{start}"))
+    slow = mirror.next_due(0)
+    slow.under_way = True
+    mirror.copied(mirror.next_due(0))
+    assert [entry.segment.id for entry in mirror.in_bucket(KEY)] == ["id0", "id10"]
+    mirror.copied(slow)
+    assert [entry.segment.id for entry in mirror.in_bucket(KEY)] == ["compacted0", "compacted10"]
