@@ -6,7 +6,7 @@ import math
 from base64 import b64decode
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
-from typing import Literal
+from typing import Final, Literal
 
 from sprawl.config.topics import FOREVER, TopicConfig
 from sprawl.contract.records import KeyCopy, KeyErasure
@@ -22,6 +22,9 @@ from sprawl.operations.record_writing import Writer
 from sprawl.reading.reader import RecordReader
 from sprawl.schemas.framing import RecordPart
 from sprawl_protocol.compression import Codec
+
+_ROUNDS_MS: Final = 300_000
+"""Covers the default pauses of compaction, uploads and backups, and the grace time before a deletion."""
 
 
 class ErasureStep(Enum):
@@ -68,6 +71,10 @@ async def erase_key(
     if step is ErasureStep.WRITE and tombstones:
         await Writer(cluster, topic, Codec.NONE).write(tombstones)
     copies = list(_copies(stored, in_files, config, cluster.now_ms(), step))
+    if overdue := sorted(
+        {copy.place for copy in copies if copy.records and (copy.gone_by or FOREVER) < cluster.now_ms()}
+    ):
+        notes.append(f"the erasure is overdue ({', '.join(overdue)}): if this lasts, run `sprawl-admin cluster doctor`")
     has_values = any(copy.records for copy in copies)
     return KeyErasure(copies, has_values or (None if gaps or not is_check else False), gaps, notes)
 
@@ -126,9 +133,11 @@ def _copies(
 def _delays_ms(config: TopicConfig) -> dict[str, int]:
     """Returns the time from a tombstone until the values are gone, for the places where the topic's settings tell."""
     lag_ms = config.max_compaction_lag_ms
-    delays_ms = {"partition": lag_ms, "disk": lag_ms + config.file_delete_delay_ms}
-    if config.is_backed_up:
-        delays_ms["tier"] = 2 * lag_ms
+    delays_ms = {"disk": lag_ms + config.file_delete_delay_ms + _ROUNDS_MS}
+    if config.is_backed_up:  # consumers read the tier, too
+        delays_ms["partition"] = delays_ms["tier"] = 2 * lag_ms + _ROUNDS_MS
+    elif not config.remote_storage_enable:
+        delays_ms["partition"] = lag_ms + _ROUNDS_MS
     if config.sprawl_table_mode != "off" and config.sprawl_table_erase_lag_ms >= 0:
         delays_ms["table"] = config.sprawl_table_erase_lag_ms + config.sprawl_table_target_lag_ms
     return delays_ms

@@ -174,6 +174,7 @@ def tier_undelete(
     try:
         notes = notes_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
         show_rows(trash_rows(notes), output)
+        typer.echo("Records that were deleted in the last two minutes may not be in the trash yet.", err=True)
         if not yes:
             typer.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
             return
@@ -199,10 +200,6 @@ def tier_undelete(
     for index, ranges in offsets_in(notes).items():
         offsets = ", ".join(f"{part.start} to {part.stop - 1}" for part in ranges)
         typer.echo(f"partition {index}: the trash had whole segments for the offsets {offsets}", err=True)
-    typer.echo(
-        "Records reach the trash about two minutes after their deletion. If some are missing, repeat this with --as.",
-        err=True,
-    )
     if undecided := sum(row.undecided for row in rows):
         typer.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
 
