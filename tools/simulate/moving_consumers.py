@@ -25,7 +25,7 @@ from tools.simulate.transactions import (
 from tools.simulate.workloads.sharers import Deliveries, Sharer
 from tools.simulated_runtime import SimulatedRuntime
 
-_WORKERS: Final = "movers"
+_WORKERS: Final = "moving-sharers"
 _APPLICATION: Final = "counter"
 _INPUT: Final = "jobs"
 _OUTPUT: Final = "results"
