@@ -10,7 +10,7 @@ import pytest
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient
 
-from compat_tests.conftest import create_topic
+from compat_tests.conftest import StartBroker, create_topic
 from tools.harness.waiting import until
 
 
@@ -24,14 +24,13 @@ class Terminal:
         as_it_is = ("env", "-u", "COLUMNS", "-u", "LINES")  # which the tests may have set, and Textual believes
         self._tmux("new-session", "-d", "-x", "160", "-y", "40", *as_it_is, *command)
 
-    def press(self, key: str) -> None:
-        self._tmux("send-keys", key)
-
-    def shows(self, *words: str) -> None:
-        """Waits until all of them are on the screen."""
+    def shows(self, *words: str, pressing: str = "") -> None:
+        """Waits until all words are on the screen. Repeats a key, because kaskade ignores keys while it loads."""
 
         def there() -> bool:
             screen = self._tmux("capture-pane", "-p")
+            if pressing and words[0] not in screen:
+                self._tmux("send-keys", pressing)
             return all(word in screen for word in words)
 
         until(f"{', '.join(words)} on kaskade's screen", there, seconds=200, pause=0.5)
@@ -54,13 +53,14 @@ def terminal() -> Iterator[Terminal]:
 
 
 @pytest.mark.feature("admin: topics")
-def test_topics_are_listed_and_described(terminal: Terminal, admin: AdminClient, bootstrap: str) -> None:
-    # The screen shows only the first topics by name, and other tests have left hundreds.
-    topic = create_topic(admin, f"0-kaskade-{uuid4().hex[:8]}", partitions=3)
+def test_topics_are_listed_and_described(terminal: Terminal, start_broker: StartBroker) -> None:
+    """Has its own broker, because kaskade describes a topic only after it has read all groups."""
+    bootstrap = start_broker().bootstrap
+    admin = AdminClient({"bootstrap.servers": bootstrap})
+    topic = create_topic(admin, "orders", partitions=3)
     terminal.run("kaskade", "admin", "-b", bootstrap)
     terminal.shows("Topics [", topic)
-    terminal.press("d")
-    terminal.shows("Topic Details [", "Partitions [", "Configurations [", "Groups [")
+    terminal.shows("Topic Details [", "Partitions [", "Configurations [", "Groups [", pressing="d")
 
 
 @pytest.mark.feature("produce and consume")
