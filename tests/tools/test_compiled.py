@@ -5,10 +5,14 @@ import os
 import re
 import subprocess
 import sys
+import tomllib
+from importlib.metadata import requires
 from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
+from packaging.requirements import Requirement
+from packaging.version import Version
 
 from sprawl_protocol.primitives import let_other_threads_run
 from tools import compiled
@@ -20,6 +24,17 @@ def test_every_listed_module_exists():
     for module in compiled.MODULES:
         path = module.replace(".", "/") + ".py"
         assert (TOP / path).exists() or (TOP / "protocol" / path).exists(), module
+
+
+def test_librt_is_no_older_than_the_compiler_needs():
+    """Compiled modules refuse a librt that has fewer functions than their compiler knew."""
+
+    def oldest(requirements):
+        (librt,) = [one for one in map(Requirement, requirements) if one.name == "librt"]
+        return max(Version(bound.version) for bound in librt.specifier if bound.operator == ">=")
+
+    project = tomllib.loads((TOP / "pyproject.toml").read_text())["project"]
+    assert oldest(project["dependencies"]) >= oldest(requires("mypy"))
 
 
 def test_no_plain_class_inherits_from_a_compiled_one():
