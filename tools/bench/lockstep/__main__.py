@@ -8,16 +8,19 @@ the event loop. They leave out timers, which follow the clock and not the batche
 from __future__ import annotations
 
 import argparse
+import shutil
 import statistics
 import tempfile
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Final
 
+from tools.bench.lockstep.kinds import KindSamples, print_kinds, sample
 from tools.bench.lockstep.nodes import CountedFunction, MeteredNodes
 from tools.bench.lockstep.traffic import PARTITIONS, SHAPES, LockstepTraffic
 from tools.compiled import compiled_build, obstacle
@@ -26,6 +29,7 @@ from tools.earlier_version import earlier_version
 _REPOSITORY: Final = Path(__file__).resolve().parents[3]
 _BATCHES_OF_A_TURN: Final = 720
 _COUNTED_ROUNDS: Final = 32
+_SAMPLED_CPU_SECONDS: Final = 1.5
 _REST_SECONDS: Final = 2.0
 """Long enough for the writes that a node puts off."""
 
@@ -39,11 +43,18 @@ class MeasuredBuild:
     """CPU time for a batch, by turn and node."""
     functions: list[list[CountedFunction]] = field(default_factory=list)
     """By node; empty if nothing was counted."""
+    samples: list[KindSamples] = field(default_factory=list)
+    """By node; empty if nothing was sampled."""
 
     def run(self, rounds: int, batches: int) -> None:
         for _ in range(rounds):
             self.traffic.round(batches)
             self.nodes.wait_until_idle()
+
+    def run_for(self, cpu_seconds: float, node: int, batches: int) -> None:
+        end = self.nodes.cpu_seconds()[node] + cpu_seconds
+        while self.nodes.cpu_seconds()[node] < end:
+            self.run(10, batches)
 
 
 def measure_cpu(builds: list[MeasuredBuild], turns: int, batches: int) -> None:
@@ -139,11 +150,17 @@ def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: arg
         if options.turns:
             measure_cpu(builds, options.turns, batches)
         for build in builds:
+            if options.by == "kind":
+                for node, pid in enumerate(build.nodes.node_pids[:2]):
+                    build.samples.append(sample(pid, partial(build.run_for, _SAMPLED_CPU_SECONDS, node, batches)))
             count(build, batches)
     for node, role in enumerate(["leader", "follower"][: shape.replicas]):
         print(f"\n{shape_name}: {shape.about}; for one batch on the {role}")
         print_totals(builds, slice(node, node + 1), batches)
-        if options.by:
+        if options.by == "kind":
+            for build in builds:
+                print_kinds(build.name, build.samples[node])
+        elif options.by:
             print_breakdown(builds, node, batches, options.by)
     if shape.replicas > 2:
         print(f"\n{shape_name}: for one batch in the whole cluster")
@@ -153,16 +170,20 @@ def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: arg
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m tools.bench.lockstep", description=__doc__)
     parser.add_argument("shapes", nargs="*", metavar="SHAPE", help=f"{', '.join(SHAPES)} (default: all)")
-    parser.add_argument("--beside", default="c6626e3", metavar="COMMIT", help="the commit to compare with, or 'none'")
+    parser.add_argument("--beside", default="dbaf6f0", metavar="COMMIT", help="the commit to compare with, or 'none'")
     parser.add_argument("--compiled", action="store_true", help="also the compiled build; counts show what is left")
     parser.add_argument("--tree", type=Path, action="append", default=[], help="a build, in place of the source")
-    parser.add_argument("--by", choices=["module", "function"], help="break the instructions down")
+    parser.add_argument(
+        "--by", choices=["module", "function", "kind"], help="break the instructions down, or the time by kind"
+    )
     parser.add_argument("--batches", type=int, help="batches in a round, in place of the shape's")
     parser.add_argument("--turns", type=int, default=6, help="turns for the CPU time; 0 only counts instructions")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting of all nodes")
     options = parser.parse_args()
     if unknown := set(options.shapes) - set(SHAPES):
         parser.error(f"no such shape: {', '.join(sorted(unknown))}")
+    if options.by == "kind" and not shutil.which("perf"):
+        parser.error("--by kind needs perf: install linux-perf on Debian, or linux-tools-generic on Ubuntu")
     with tempfile.TemporaryDirectory(prefix="lockstep") as scratch:
         trees = {}
         if options.beside != "none":

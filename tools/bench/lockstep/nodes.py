@@ -35,7 +35,7 @@ class MeteredNodes(SprawlServer):
     def __init__(self, directory: Path, tree: Path, nodes: int, settings: dict[str, str]) -> None:
         super().__init__(directory, nodes=nodes, settings=settings)
         self._tree = tree
-        self._node_pids: list[int] = []
+        self.node_pids: list[int] = []
 
     def command(self) -> list[str]:
         variables = [
@@ -53,22 +53,22 @@ class MeteredNodes(SprawlServer):
             for connection in process.net_connections()
             if connection.status == psutil.CONN_LISTEN
         }
-        self._node_pids = [listening[self.port + number] for number in range(self.node_count)]
+        self.node_pids = [listening[self.port + number] for number in range(self.node_count)]
 
     def cpu_seconds(self) -> list[float]:
         """Returns the CPU time of each node with all its threads, exact to the nanosecond."""
-        return [time.clock_gettime(~pid << 3 | 2) for pid in self._node_pids]  # as clock_getcpuclockid(3)
+        return [time.clock_gettime(~pid << 3 | 2) for pid in self.node_pids]  # as clock_getcpuclockid(3)
 
     def wait_until_idle(self) -> None:
         """Waits until the nodes have read all requests, so that the next round finds the fetches waiting."""
-        for pid in self._node_pids:
+        for pid in self.node_pids:
             while Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] == "R":
                 time.sleep(0.001)
 
     def toggle_counting(self) -> list[list[CountedFunction]]:
         """Starts or ends the counting, and returns the counts of each node since the start."""
         counts = []
-        for pid in self._node_pids:
+        for pid in self.node_pids:
             answer = self.directory / str(pid)
             os.kill(pid, signal.SIGUSR2)
             deadline = time.monotonic() + 60

@@ -40,6 +40,7 @@ class TrafficShape:
 
 SHAPES: Final = {
     "java": TrafficShape("many batches in a request, fetch sessions"),
+    "java-60": TrafficShape("as Java, with 60 batches in a request in place of 12", batches=60),
     "librdkafka": TrafficShape("one batch in a request, no sessions", request_per_batch=True, fetch_sessions=False),
     "follower": TrafficShape("as Java, and a second node follows all partitions", replicas=2),
     "commits": TrafficShape("as Java, and a commit of offsets after every poll", commits=True),
