@@ -1,5 +1,6 @@
 """Measures what one small batch costs a node, from its producer to its consumer: `python -m tools.bench.lockstep`.
 
 The client waits for every answer, so a slow node gets the same requests as a quick one. `traffic.py` is that client,
-`nodes.py` runs and measures a build, `probe/sitecustomize.py` counts instructions inside a node, and `kinds.py` samples it.
+`nodes.py` runs and measures a build, `probe/sitecustomize.py` counts instructions inside a node,
+and `kinds.py` samples its stacks.
 """
