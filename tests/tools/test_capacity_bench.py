@@ -6,10 +6,10 @@ import math
 
 import pytest
 
-from tools.bench.capacity.jvm import CompilerWatch
 from tools.bench.capacity.layouts import ClusterLayout, NodesEstimate
 from tools.bench.capacity.quotas import CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
+from tools.bench.versus_kafka.jvm import CompilerWatch
 
 
 def test_a_layout_names_machines_cores_and_broker():

@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from tools.bench.versus_kafka.keyed import highest_rate
+from tools.bench.versus_kafka.keyed import BUSY, KeyedCase, highest_rate, parse_cases
 from tools.bench.versus_kafka.keyed_report import KeyedReport
 from tools.keyed.load import KeyedLoad, KeyedResult
 from tools.keyed.overload import consumer_delays
@@ -21,6 +21,14 @@ def test_the_search_ends_if_no_rate_is_kept():
     assert highest_rate(lambda rate: False, 40_000, 1.5) == 0
 
 
+def test_a_load_names_its_cores_and_rates():
+    assert parse_cases("tls") == [KeyedCase(KeyedLoad(tls=True))]
+    assert parse_cases("java@pinned:700,busy") == [
+        KeyedCase(KeyedLoad(700, pinned=True)),
+        KeyedCase(KeyedLoad(pinned=True), BUSY),
+    ]
+
+
 def test_the_tables_show_medians_ranges_and_missed_aims():
     report = KeyedReport()
     for acknowledged in (4.0, 9.0, 5.0):
@@ -29,15 +37,15 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
     lines = report.markdown().splitlines()
     assert lines[2].startswith("| Java, 10,000 a second | Kafka | 5.0 (4.0 to 9.0) |")
     assert "falls behind" in lines[3]
-    assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.25** | inf **misses 2** | 0.50 | 0.50 |")
+    assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.0** | inf **misses 1.0** | 0.50 | 0.50 |")
 
 
-def test_the_chart_has_a_point_for_each_rate_that_a_broker_keeps():
+def test_the_chart_has_the_median_and_the_99th_percentile_for_each_rate_that_a_broker_keeps():
     report = KeyedReport()
     for rate, consumed in ((1000, 5), (2000, 9), (4000, math.inf)):
-        report.add(KeyedLoad(rate), "Sprawl", KeyedResult(1, 1, consumed, 1, 1, 1, 1))
+        report.add(KeyedLoad(rate), "Sprawl", KeyedResult(1, 1, consumed, 2 * consumed, 1, 1, 1))
     report.add(KeyedLoad(partitions=1000), "Sprawl", KeyedResult(1, 1, 1, 1, 1, 1, 1))
-    assert report.chart().count("<circle") == 2
+    assert report.chart().count("<circle") == 4
 
 
 def test_a_consumer_is_as_late_as_its_slowest_partition():

@@ -27,7 +27,7 @@ class TimedLoad:
         self._order = order
         self._topic = order["topic"]
         self._rate = int(order["rate"])
-        self._settings = {name: value for name, value in order.items() if "." in name} | {"log_level": "2"}
+        self._settings = {name: value for name, value in order.items() if "." in name}
         self._filling = random.randbytes(int(order["size"]) - _DUE.size)
         self._producers = [Producer(self._settings) for _ in range(int(order["producers"]))]
         self._acknowledgements: list[float] = []

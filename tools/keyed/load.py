@@ -8,6 +8,7 @@ the median and 99th percentile until acknowledged and until consumed.
 
 from __future__ import annotations
 
+import math
 import subprocess
 import sys
 import time
@@ -38,6 +39,8 @@ class KeyedLoad:
     replicas: int = 1
     codec: str = "none"
     tls: bool = False
+    pinned: bool = False
+    """True gives the broker one core for each node, and the clients the other cores."""
 
     def words(self, topic: str, settings: Mapping[str, str]) -> dict[str, object]:
         counts = {name: getattr(self, name) for name in ("rate", "partitions", "producers", "consumers", "size")}
@@ -56,6 +59,10 @@ class KeyedResult:
     cpu_per_record: float
     """Microseconds of the broker for each acknowledged record."""
     client_cores: float
+    acknowledged_records: float = math.nan
+    memory_mb: float = math.nan
+    compiling_percent: float = math.nan
+    """The part of a JVM's compilers in the broker's CPU time. NaN stands for a figure that was not measured."""
 
 
 class KeyedClients:
@@ -63,12 +70,13 @@ class KeyedClients:
 
     def __init__(self, command: list[str]) -> None:
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, bufsize=1)
+        self.pid = self._process.pid
 
     @classmethod
-    def java(cls, dist: KafkaDist, main_class: str) -> KeyedClients:
+    def java(cls, dist: KafkaDist, main_class: str, *, logs: bool = False) -> KeyedClients:
         classes = dist.compiled(*sorted(Path(__file__).parent.glob("*.java")))
-        quiet = "-Dlog4j2.level=OFF"
-        options = ["-Xms1G", "-Xmx2G", "-XX:+UseSerialGC", "-XX:+ExitOnOutOfMemoryError", quiet]
+        logging = f"-Dlog4j2.configurationFile={dist.home / 'log4j2.yaml'}" if logs else "-Dlog4j2.level=OFF"
+        options = ["-Xms1G", "-Xmx2G", "-XX:+UseSerialGC", "-XX:+ExitOnOutOfMemoryError", logging]
         return cls([dist.java, *options, "-cp", f"{dist.classpath}:{classes}", main_class])
 
     @classmethod
@@ -122,7 +130,8 @@ class KeyedClients:
             cores=broker_used / elapsed,
             cpu_per_record=broker_used / max(acknowledged, 1) * 1e6,
             client_cores=clients_used / elapsed,
+            acknowledged_records=acknowledged,
         )
 
     def _cpu(self) -> float:
-        return cpu_seconds(family(self._process.pid))
+        return cpu_seconds(family(self.pid))

@@ -3,7 +3,6 @@
 - `__main__`: the rounds. Read it first.
 - `layouts`: starts the clusters.
 - `quotas`: gives a process a part of a core.
-- `jvm`: tells when a JVM has finished compiling.
 - `table`: prints the results.
 
 `make bench` leaves it out, because it needs root.

@@ -25,11 +25,11 @@ from typing import Final
 
 import psutil
 
-from tools.bench.capacity.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.capacity.layouts import TOPIC, ClusterLayout, NodesEstimate, RunningLayout, running
 from tools.bench.capacity.quotas import SMALLEST_QUOTA, CpuQuotas, QuotasUnavailableError
 from tools.bench.capacity.table import CapacityRound, CapacityTable
 from tools.bench.kafka_dist import KafkaUnavailableError, obtain
+from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.harness.server import cpu_seconds
 from tools.keyed.load import KeyedClients, KeyedLoad, KeyedResult
 

@@ -11,8 +11,8 @@ from itertools import pairwise
 from statistics import median
 from typing import Final
 
-from tools.bench.capacity.jvm import FINISHED_PART
 from tools.bench.capacity.layouts import ClusterLayout, NodesEstimate
+from tools.bench.versus_kafka.jvm import FINISHED_PART
 
 _FULL_MACHINE: Final = 0.9
 """On a busier machine, clients and brokers wait for real cores, and the latency is not that of the layout."""

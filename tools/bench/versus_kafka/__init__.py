@@ -12,5 +12,6 @@ Reported are medians over the rounds, and ratios.
 - `sink`: no broker, but what the machine itself takes for a produce request.
 - `contenders`: the two brokers, started alike; what they used of CPU and memory.
 - `keyed`, `keyed_report`: a command of its own for traffic as applications send it (`tools.keyed`), with all defaults.
+- `jvm`: tells when a JVM has finished compiling.
 - `report`: medians, ratios, targets, as a table or as JSON.
 """

@@ -128,6 +128,9 @@ def _throughput(figures: Figures, broker: Contender, load: str, title: str, samp
 
 def _brokers(given: argparse.Namespace, directory: Path) -> list[Contender]:
     settings = dict(item.split("=", 1) for item in given.set)
+    if given.beside:
+        other = contenders.sprawl(directory / "beside", settings, program=given.beside)
+        return [Contender("the other version", other.server), contenders.sprawl(directory, settings)]
     brokers = contenders.both(directory, settings, sprawl_only=given.sprawl_only)
     if given.kafka_only:
         brokers.pop()
@@ -138,7 +141,7 @@ def _brokers(given: argparse.Namespace, directory: Path) -> list[Contender]:
 
 def _arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="versus_kafka", description="Sprawl beside Apache Kafka: ratios.")
-    parser.add_argument("--rounds", type=int, default=3, help="counted rounds; one warm-up comes before them")
+    parser.add_argument("--rounds", type=int, help="counted rounds after one warm-up (default: 3, or 2 with --quick)")
     parser.add_argument("--quick", action="store_true", help="small loads: less than a minute, and less exact")
     parser.add_argument("--transactions", action="store_true", help="loads of transactions instead of plain ones")
     parser.add_argument("--json", type=Path, help="write the figures to this file too")
@@ -147,9 +150,10 @@ def _arguments() -> argparse.Namespace:
     only = parser.add_mutually_exclusive_group()
     only.add_argument("--sprawl-only", action="store_true", help="no Kafka: to profile Sprawl under the same loads")
     only.add_argument("--kafka-only", action="store_true", help="no Sprawl")
+    only.add_argument("--beside", type=Path, metavar="PROGRAM", help="another version's `sprawl`, in place of Kafka")
     given = parser.parse_args()
-    if given.quick:
-        given.rounds = min(given.rounds, 2)
+    if given.rounds is None:
+        given.rounds = 2 if given.quick else 3
     return given
 
 

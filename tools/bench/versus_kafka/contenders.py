@@ -21,7 +21,7 @@ from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
 from tools.bench.versus_kafka.loads import SingleProducer
 from tools.bench.versus_kafka.report import FLOOR
 from tools.harness.server import Server, cpu_seconds, family, memory_bytes
-from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
+from tools.harness.sprawl_server import NO_UNDELETE, SPRAWL, SprawlServer
 
 PARTITIONS = 4
 _PARTITIONS_AT_ONCE = 5000
@@ -156,9 +156,12 @@ def floor(directory: Path) -> Floor:
     return Floor(FLOOR, SinkServer(directory / "sink", None))
 
 
-def sprawl(directory: Path, settings: Mapping[str, str] | None = None, nodes: int = 1) -> Contender:
+def sprawl(
+    directory: Path, settings: Mapping[str, str] | None = None, nodes: int = 1, program: Path = SPRAWL
+) -> Contender:
     wanted = {"sprawl.durability": "disk", "group.initial.rebalance.delay.ms": "0", **(settings or {})}
-    return Contender("Sprawl", SprawlServer(directory / "sprawl", settings=NO_UNDELETE | wanted, nodes=nodes))
+    server = SprawlServer(directory / "sprawl", settings=NO_UNDELETE | wanted, nodes=nodes, program=program)
+    return Contender("Sprawl", server)
 
 
 def kafka(directory: Path, nodes: int = 1) -> Contender:

@@ -1,28 +1,32 @@
 """Compares Sprawl and Apache Kafka under keyed traffic: `python -m tools.bench.versus_kafka.keyed`.
 
 Brokers and clients keep their default settings. So Sprawl syncs each record before it acknowledges it, and Kafka does
-not. Progress goes to the standard error, and tables in Markdown to the standard output.
+not. Progress goes to the standard error, and tables in Markdown to the standard output. Needs Linux.
 """
 
 from __future__ import annotations
 
 import argparse
+import math
 import os
 import sys
 import tempfile
+import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
-from dataclasses import replace
+from contextlib import ExitStack, closing, contextmanager, suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Final
 
 from tools.bench.kafka_dist import KafkaDist, obtain
 from tools.bench.versus_kafka.contenders import Contender
+from tools.bench.versus_kafka.jvm import FINISHED_PART, CompilerWatch
 from tools.bench.versus_kafka.kafka_cluster import KafkaCluster
-from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport
+from tools.bench.versus_kafka.keyed_report import BESIDE, CONSUMED_WITHIN_MS, SPRAWL, KeyedReport, load_title
 from tools.certificates import Authority
 from tools.harness.ports import leased_port
+from tools.harness.server import family
 from tools.harness.sprawl_server import NO_UNDELETE, SprawlServer
 from tools.keyed.load import JAVA, LIBRDKAFKA, KeyedClients, KeyedLoad, KeyedResult
 
@@ -41,16 +45,39 @@ LOADS: Final = {
     "3-replicas": KeyedLoad(rate=5000, replicas=3),
 }
 HIGHEST: Final = "highest"
-"""Names the search for the highest rate of the first load."""
+"""Stands for the highest rate at which a broker's 99th percentile stays below `CONSUMED_WITHIN_MS`."""
+BUSY: Final = "busy"
+"""Stands for the rate at which Kafka takes `_BUSY_CORES` for each node."""
+_BUSY_CORES: Final = 0.9
 _SPRAWLS: Final = (SPRAWL, BESIDE)
 _HOST: Final = "127.0.0.1"
 _GRACE_SECONDS: Final = 10.0
-_SPRAWL_WARM_SECONDS: Final = 10.0
-"""Sprawl needs no warm-up, but the JVM of the clients does."""
-_FIRST_RATE: Final = 40_000
-_WIDE_STEP: Final = 1.5
+_WARM_TURN_SECONDS: Final = 8.0
+_WARM_RATE: Final = 5000
+"""A low rate has as many requests as a high one, and leaves time to the compilers."""
+_WIDE_STEP: Final = 2.0
 _NARROW_STEP: Final = 1.12
 _LOWEST_RATE: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class KeyedCase:
+    load: KeyedLoad
+    search: str | None = None
+    """`HIGHEST` or `BUSY`; None keeps the rate of the load."""
+
+
+def parse_cases(text: str) -> list[KeyedCase]:
+    """Reads `LOAD[@pinned][:RATE,...]`."""
+    name, _, rates = text.partition(":")
+    try:
+        load = replace(LOADS[name.removesuffix("@pinned")], pinned=name.endswith("@pinned"))
+        return [
+            KeyedCase(load, rate) if rate in (HIGHEST, BUSY) else KeyedCase(replace(load, rate=int(rate or load.rate)))
+            for rate in rates.split(",")
+        ]
+    except (KeyError, ValueError):
+        raise argparse.ArgumentTypeError(f"{text} has an unknown load or rate; --help lists them") from None
 
 
 def highest_rate(keeps_up: Callable[[int], bool], first: int, step: float) -> int:
@@ -71,6 +98,7 @@ def highest_rate(keeps_up: Callable[[int], bool], first: int, step: float) -> in
             rate = int((low * high) ** 0.5)
         else:
             break
+        step = min(step * step, _WIDE_STEP)
     return low
 
 
@@ -86,30 +114,19 @@ class KeyedComparison:
         self._authority_file = authority.file(directory / "ca.pem")
         self._key_file = authority.sign("broker", _HOST).pem(directory / "broker.pem")
 
-    def run(self, names: Sequence[str]) -> None:
-        """Starts the brokers once for all loads on one node, and once for all loads on three."""
-        loads = [load for name in names if name != HIGHEST for load in self._at_chosen_rates(name)]
-        sizes = {load.replicas for load in loads} | ({1} if HIGHEST in names else set())
+    def run(self, cases: Sequence[KeyedCase]) -> None:
+        """Starts and warms the brokers once for all loads on one node, and once for all loads on three."""
         with (
-            closing(KeyedClients.java(self._dist, "KeyedLatency")) as java,
+            closing(KeyedClients.java(obtain(self._options.java_version), "KeyedLatency", logs=True)) as java,
             closing(KeyedClients.librdkafka()) as librdkafka,
         ):
             self._clients = {JAVA: java, LIBRDKAFKA: librdkafka}
-            for nodes in sorted(sizes):
-                fitting = [load for load in loads if load.replicas == nodes]
-                with self._brokers(nodes, tls=any(load.tls for load in fitting)) as brokers:
-                    self._warm(brokers, fitting[0] if fitting else KeyedLoad())
-                    for load in fitting:
-                        self._compare(brokers, load)
-                    if nodes == 1 and HIGHEST in names:
-                        self._search(brokers)
-
-    def _at_chosen_rates(self, name: str) -> list[KeyedLoad]:
-        """A name may end with its own rates, as `java:5000,10000`."""
-        name, _, own_rates = name.partition(":")
-        load = LOADS[name]
-        rates = map(int, own_rates.split(",")) if own_rates else [self._options.rate or load.rate]
-        return [replace(load, rate=rate) for rate in rates]
+            for nodes in sorted({case.load.replicas for case in cases}):
+                fitting = [case for case in cases if case.load.replicas == nodes]
+                with self._brokers(nodes, tls=any(case.load.tls for case in fitting)) as brokers:
+                    self._warm(brokers[0], [case.load for case in fitting])
+                    for case in fitting:
+                        self._run_case(brokers, case)
 
     @contextmanager
     def _brokers(self, nodes: int, *, tls: bool) -> Iterator[list[Contender]]:
@@ -146,39 +163,82 @@ class KeyedComparison:
         port = self._tls_ports[broker] = leased_port()
         return {"listeners": f"{listeners},SSL://{_HOST}:{port}", "ssl.keystore.location": self._key_file}
 
-    def _warm(self, brokers: Sequence[Contender], load: KeyedLoad) -> None:
-        for broker in brokers:
-            seconds = min(self._options.warm, _SPRAWL_WARM_SECONDS) if broker.name in _SPRAWLS else self._options.warm
-            with broker.topic(load.partitions, load.replicas) as topic:
-                self._measure(broker, topic, load, seconds, "warm-up")
+    def _warm(self, broker: Contender, loads: Sequence[KeyedLoad]) -> None:
+        """Repeats the loads until the broker's compilers rest. Without Kafka, one pass warms the JVM of the clients."""
+        light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE // load.replicas, pinned=False) for load in loads)
+        compilers = CompilerWatch(broker.server.pids)
+        began = time.monotonic()
+        with ExitStack() as stack:
+            topics = {load: stack.enter_context(broker.topic(load.partitions, load.replicas)) for load in light_loads}
+            while True:
+                for load, topic in topics.items():
+                    self._measure(broker, topic, load, min(_WARM_TURN_SECONDS, self._options.warm), "warm-up")
+                part = compilers.compiling_part()
+                seconds = time.monotonic() - began
+                if part < FINISHED_PART or seconds >= self._options.warm:
+                    break
+        if broker.name not in _SPRAWLS:
+            outcome = "They rest." if part < FINISHED_PART else "**They do not rest yet: raise `--warm`.**"
+            self.report.notes.append(
+                f"{broker.name}, cluster of {loads[0].replicas}: after a warm-up of {seconds:.0f} s, "
+                f"the compilers took {part:.1%} of the CPU time. {outcome}"
+            )
 
-    def _compare(self, brokers: Sequence[Contender], load: KeyedLoad) -> None:
-        """A first round does not count: brokers open the partitions, and JVMs compile the code for this load."""
-        seconds = self._options.seconds
+    def _run_case(self, brokers: Sequence[Contender], case: KeyedCase) -> None:
+        """A first round does not count, because brokers open the partitions."""
+        load = case.load
         with ExitStack() as stack:
             topics = {broker: stack.enter_context(broker.topic(load.partitions, load.replicas)) for broker in brokers}
-            for broker in brokers:
-                compiles_tls = load.tls and broker.name not in _SPRAWLS
-                self._measure(broker, topics[broker], load, self._options.warm / (3 if compiles_tls else 15), "warm-up")
-            for number in range(1, self._options.rounds + 1):
-                for broker in brokers if number % 2 else reversed(brokers):
-                    result = self._measure(broker, topics[broker], load, seconds, f"round {number}")
-                    self.report.add(load, broker.name, result)
+            for broker, topic in topics.items():
+                self._measure(broker, topic, load, 1.0, "warm-up")
+            if case.search == HIGHEST:
+                self._search_highest(topics, load)
+            elif case.search == BUSY:
+                self._compare(topics, self._busy_load(brokers[0], topics[brokers[0]], load))
+            else:
+                self._compare(topics, load)
 
-    def _search(self, brokers: Sequence[Contender]) -> None:
+    def _compare(self, topics: Mapping[Contender, str], load: KeyedLoad) -> None:
+        for number in range(1, self._options.rounds + 1):
+            for broker in topics if number % 2 else reversed(list(topics)):
+                result = self._measure(broker, topics[broker], load, self._options.seconds, f"round {number}")
+                self.report.add(load, broker.name, result)
+
+    def _busy_load(self, kafka: Contender, topic: str, load: KeyedLoad) -> KeyedLoad:
+        """Searches from below, because at high rates batches grow, and the CPU time can fall again."""
+        cores = {}
+        busy_cores = _BUSY_CORES * load.replicas
+
+        def has_time(rate: int) -> bool:
+            result = self._try_rate(kafka, topic, load, rate)
+            if math.isinf(result.consumed_p99):
+                return False
+            cores[rate] = result.cores
+            return result.cores < busy_cores
+
+        highest_rate(has_time, _WARM_RATE, _WIDE_STEP)
+        rate = min(cores, key=lambda rate: abs(cores[rate] - busy_cores), default=_LOWEST_RATE)
+        load = replace(load, rate=rate)
+        tries = ", ".join(f"{used:.2f} at {tried:,}" for tried, used in sorted(cores.items()))
+        self.report.notes.append(f"{load_title(load)} is nearest to {busy_cores:.1f} cores. Kafka took {tries}.")
+        return load
+
+    def _search_highest(self, topics: Mapping[Contender, str], load: KeyedLoad) -> None:
         """Later searches start at the result of the one before, and so need two or three tries."""
-        rates = dict.fromkeys(brokers, self._options.rate or _FIRST_RATE)
+        rates = dict.fromkeys(topics, 0)
         for number in range(self._options.searches):
-            for broker in reversed(brokers) if number % 2 else brokers:
-                with broker.topic(KeyedLoad().partitions) as topic:
-                    keeps_up = partial(self._keeps_up, broker, topic)
-                    rate = highest_rate(keeps_up, rates[broker], _NARROW_STEP if number else _WIDE_STEP)
-                rates[broker] = max(rate, _LOWEST_RATE)
-                self.report.add_highest(broker.name, rate)
+            for broker in reversed(list(topics)) if number % 2 else topics:
+                keeps_up = partial(self._keeps_up, broker, topics[broker], load)
+                step = _NARROW_STEP if rates[broker] else _WIDE_STEP
+                rates[broker] = highest_rate(keeps_up, rates[broker] or load.rate, step)
+                self.report.add_highest(load, broker.name, rates[broker])
 
-    def _keeps_up(self, broker: Contender, topic: str, rate: int) -> bool:
-        result = self._measure(broker, topic, KeyedLoad(rate), self._options.seconds, "search", grace_seconds=1.0)
-        return result.consumed_p99 <= CONSUMED_WITHIN_MS
+    def _keeps_up(self, broker: Contender, topic: str, load: KeyedLoad, rate: int) -> bool:
+        return self._try_rate(broker, topic, load, rate).consumed_p99 < CONSUMED_WITHIN_MS
+
+    def _try_rate(self, broker: Contender, topic: str, load: KeyedLoad, rate: int) -> KeyedResult:
+        load = replace(load, rate=rate)
+        return self._measure(broker, topic, load, self._options.seconds, "search", grace_seconds=1.0)
 
     def _measure(
         self,
@@ -190,9 +250,16 @@ class KeyedComparison:
         grace_seconds: float = _GRACE_SECONDS,
     ) -> KeyedResult:
         os.sync()  # otherwise the kernel writes one broker's records during the other's turn
-        words = load.words(topic, self._client_settings(broker, load))
+        settings = dict(setting.split("=", 1) for setting in self._options.client_set)
+        words = load.words(topic, {**self._client_settings(broker, load), **settings})
         clients = self._clients[load.client]
+        cores = sorted(os.sched_getaffinity(0))
+        _pin(broker.server.pids, cores[-load.replicas :] if load.pinned else cores)
+        _pin([clients.pid], cores[: -load.replicas] if load.pinned else cores)
+        compilers = CompilerWatch(broker.server.pids)
+        compilers.compiling_part()
         result = clients.measure(load, words, broker.cpu, seconds=seconds, grace_seconds=grace_seconds)
+        result = replace(result, memory_mb=broker.memory() / 1e6, compiling_percent=100 * compilers.compiling_part())
         _progress(f"{purpose:8} {self.report.line(load, broker.name, result)}")
         return result
 
@@ -207,24 +274,35 @@ class KeyedComparison:
         }
 
 
+def _pin(pids: Sequence[int], cores: Sequence[int]) -> None:
+    """Confines all threads to the cores. New threads inherit them."""
+    for process in family(*pids):
+        for thread in process.threads():
+            with suppress(ProcessLookupError):  # the thread has ended
+                os.sched_setaffinity(thread.id, cores)
+
+
 def _progress(text: str) -> None:
     print(text, file=sys.stderr, flush=True)
 
 
 def main() -> None:
-    names = [*LOADS, HIGHEST]
     parser = argparse.ArgumentParser(prog="versus_kafka.keyed", description=__doc__)
     parser.add_argument(
         "loads",
         nargs="*",
-        metavar="LOAD",
-        help=f"any of {', '.join(names)} (default: all); `java:5000,10000` names rates",
+        type=parse_cases,
+        metavar="LOAD[@pinned][:RATE,...]",
+        help=f"any of {', '.join(LOADS)} (default: all). @pinned gives each node one core, and the clients the others. "
+        f"A rate is a number, `{BUSY}` (Kafka takes {_BUSY_CORES} cores) or `{HIGHEST}` (99th percentile below "
+        f"{CONSUMED_WITHIN_MS} ms)",
     )
     parser.add_argument("--rounds", type=int, default=6, help="counted rounds of each load")
-    parser.add_argument("--seconds", type=float, default=5.0, help="counted seconds of a round")
+    parser.add_argument("--seconds", type=float, default=3.0, help="counted seconds of a round")
     parser.add_argument("--searches", type=int, default=3, help="searches for the highest rate")
-    parser.add_argument("--warm", type=float, default=60.0, help="seconds in which Kafka's JVM compiles its code")
-    parser.add_argument("--rate", type=int, help="records a second for all loads, and for the first try of a search")
+    parser.add_argument("--warm", type=float, default=600.0, help="seconds to wait for Kafka's compilers to rest")
+    parser.add_argument("--java-version", help="the version of the Java clients (default: Kafka's)")
+    parser.add_argument("--client-set", action="append", default=[], metavar="KEY=VALUE", help="a setting for clients")
     parser.add_argument("--sprawl-only", action="store_true", help="no Kafka: to profile Sprawl under the same loads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for Sprawl")
     parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="also measure the `sprawl` of another version")
@@ -234,18 +312,21 @@ def main() -> None:
     parser.add_argument("--json", type=Path, help="write the figures of all rounds to this file")
     parser.add_argument("--directory", type=Path, help="where the brokers keep their data (default: the system's)")
     options = parser.parse_args()
-    if unknown := {name.partition(":")[0] for name in options.loads} - set(names):
-        parser.error(f"unknown loads: {', '.join(sorted(unknown))}; there are: {', '.join(names)}")
+    cases = [case for named in options.loads or map(parse_cases, [*LOADS, f"java:{HIGHEST}"]) for case in named]
+    if options.sprawl_only and any(case.search == BUSY for case in cases):
+        parser.error(f"the rate `{BUSY}` needs Kafka: leave out --sprawl-only, or name a number")
+    if any(case.load.pinned and case.load.replicas >= len(os.sched_getaffinity(0)) for case in cases):
+        parser.error("@pinned needs a core for each node, and one more for the clients")
     with tempfile.TemporaryDirectory(prefix="keyed-", dir=options.directory) as directory:
         comparison = KeyedComparison(options, obtain(), Path(directory))
         try:
-            comparison.run(options.loads or names)
+            comparison.run(cases)
         finally:  # an interrupted run keeps the rounds that it has finished
             print(comparison.report.markdown())
-            if options.chart:
-                options.chart.write_text(comparison.report.chart())
             if options.json:
                 options.json.write_text(comparison.report.json() + "\n")
+        if options.chart:
+            options.chart.write_text(comparison.report.chart())
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ import math
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, replace
+from itertools import product
 from statistics import median
 from typing import Final
 
@@ -15,7 +16,7 @@ from tools.keyed.load import KeyedLoad, KeyedResult
 
 SPRAWL: Final = "Sprawl"
 BESIDE: Final = "the other version"
-CONSUMED_WITHIN_MS: Final = 250
+CONSUMED_WITHIN_MS: Final = 50
 _COLUMNS: Final = {
     "acknowledged_p50": "until acknowledged, ms",
     "acknowledged_p99": "99th percentile",
@@ -24,7 +25,10 @@ _COLUMNS: Final = {
     "cores": "cores",
     "cpu_per_record": "CPU µs a record",
 }
-_LATENCY_AIMS: Final = {"consumed_p50": 1.25, "consumed_p99": 2}
+_FIGURES: Final = _COLUMNS | {"memory_mb": "MB", "client_cores": "clients' cores", "compiling_percent": "compiling, %"}
+_LATENCIES: Final = {"consumed_p50": "median", "consumed_p99": "99th percentile"}
+_SHARED_AIMS: Final = dict.fromkeys(_LATENCIES, 1.0)
+_PINNED_AIMS: Final = dict.fromkeys(_LATENCIES, 0.5)
 _FIRST_CPU_AIM: Final = {"cpu_per_record": 0.6}
 _CPU_AIM: Final = {"cpu_per_record": 0.75}
 """Highest ratios to Kafka."""
@@ -34,33 +38,37 @@ _TOLERANCE: Final = 1.1
 
 class KeyedReport:
     def __init__(self) -> None:
+        self.notes: list[str] = []
         self._rounds: dict[KeyedLoad, dict[str, list[KeyedResult]]] = defaultdict(lambda: defaultdict(list))
         self._highest: dict[str, list[float]] = defaultdict(list)
 
     def add(self, load: KeyedLoad, broker: str, result: KeyedResult) -> None:
         self._rounds[load][broker].append(result)
 
-    def add_highest(self, broker: str, rate: int) -> None:
-        self._highest[broker].append(rate)
+    def add_highest(self, load: KeyedLoad, broker: str, rate: int) -> None:
+        self._highest[f"{broker}: {load_title(replace(load, rate=0))}"].append(rate)
 
     @staticmethod
     def line(load: KeyedLoad, broker: str, result: KeyedResult) -> str:
         return (
-            f"{_title(load)}, {broker}: acknowledged {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
+            f"{load_title(load)}, {broker}: "
+            f"acknowledged {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
             f"consumed {result.consumed_p50:.1f}/{result.consumed_p99:.1f} ms, {result.cores:.2f} cores, "
-            f"{result.cpu_per_record:.0f} µs a record, clients {result.client_cores:.2f} cores"
+            f"{result.cpu_per_record:.0f} µs a record, clients {result.client_cores:.2f} cores, "
+            f"compiling {result.compiling_percent:.0f}%, {result.memory_mb:.1f} MB, "
+            f"{result.acknowledged_records:.0f} records"
         )
 
     def markdown(self) -> str:
         tables = (
-            _table(["load", "broker", *_COLUMNS.values()], self._figure_rows()),
+            _table(["load", "broker", *_FIGURES.values()], self._figure_rows()),
             _table(["Sprawl against", *_COLUMNS.values()], self._ratio_rows()),
             _table(
                 ["broker", f"most records a second, 99% consumed within {CONSUMED_WITHIN_MS} ms"],
                 ([broker, _with_range(rates)] for broker, rates in self._highest.items()),
             ),
         )
-        return "\n\n".join(filter(None, tables))
+        return "\n\n".join(filter(None, (*tables, *self.notes)))
 
     def json(self) -> str:
         rounds = [
@@ -68,23 +76,26 @@ class KeyedReport:
             for load, brokers in self._rounds.items()
             for broker, results in brokers.items()
         ]
-        return json.dumps({"loads": rounds, "highest": self._highest}, indent=2)
+        return json.dumps({"loads": rounds, "highest": self._highest, "notes": self.notes}, indent=2)
 
     def chart(self) -> str:
-        """Draws the median until consumed against the rate. A line ends where its broker falls behind."""
-        charts: dict[KeyedLoad, dict[str, list[Point]]] = defaultdict(lambda: defaultdict(list))
+        """Draws the time until consumed for each load with several rates. A line ends where its broker falls behind."""
+        charts: dict[str, dict[str, list[Point]]] = defaultdict(lambda: defaultdict(list))
         for load in sorted(self._rounds, key=lambda load: load.rate):
-            for broker, results in sorted(self._rounds[load].items(), reverse=True):
-                if broker != BESIDE and (latency := median(_column(results, "consumed_p50"))) < math.inf:
-                    charts[replace(load, rate=0)][broker].append((load.rate, latency))
-        curves = {load.client: lines for load, lines in charts.items() if any(len(line) > 1 for line in lines.values())}
-        return log_charts("Median milliseconds until a record is consumed", "records a second", curves)
+            title = load_title(replace(load, rate=0))
+            for (name, figure), broker in product(_LATENCIES.items(), sorted(self._rounds[load], reverse=True)):
+                if broker != BESIDE:
+                    line = charts[f"{title}: {figure}"][broker]
+                    if (latency := median(_column(self._rounds[load][broker], name))) < math.inf:
+                        line.append((load.rate, latency))
+        curves = {title: lines for title, lines in charts.items() if any(len(line) > 1 for line in lines.values())}
+        return log_charts("Milliseconds until a record is consumed", "records a second", curves)
 
     def _figure_rows(self) -> Iterator[list[str]]:
         for load, brokers in self._rounds.items():
             for place, (broker, results) in enumerate(brokers.items()):
-                cells = [_with_range(_column(results, name)) for name in _COLUMNS]
-                yield ["" if place else _title(load), broker, *cells]
+                cells = [_with_range(_column(results, name)) for name in _FIGURES]
+                yield ["" if place else load_title(load), broker, *cells]
 
     def _ratio_rows(self) -> Iterator[list[str]]:
         for load, brokers in self._rounds.items():
@@ -92,24 +103,28 @@ class KeyedReport:
                 if broker != SPRAWL and SPRAWL in brokers:
                     aims = {} if broker == BESIDE else _aims(load)
                     ratios = (_ratio(brokers[SPRAWL], results, name, aims) for name in _COLUMNS)
-                    yield [f"{broker}: {_title(load)}", *ratios]
+                    yield [f"{broker}: {load_title(load)}", *ratios]
 
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
+    if load.pinned:
+        return _PINNED_AIMS
     if load == KeyedLoad(load.rate, load.client):
-        return _LATENCY_AIMS | (_FIRST_CPU_AIM if load == KeyedLoad() else _CPU_AIM)
-    return _CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {}
+        return _SHARED_AIMS | (_FIRST_CPU_AIM if load == KeyedLoad() else _CPU_AIM)
+    return _SHARED_AIMS | (_CPU_AIM if load.tls or load.replicas > 1 or load.partitions >= 1000 else {})
 
 
-def _title(load: KeyedLoad) -> str:
+def load_title(load: KeyedLoad) -> str:
     usual = KeyedLoad()
-    parts = [load.client, f"{load.rate:,} a second"]
+    parts = [load.client, f"{load.rate:,} a second"] if load.rate else [load.client]
     counts = {name: getattr(load, name) for name in ("partitions", "producers", "replicas")}
     parts += [f"{count:,} {name}" for name, count in counts.items() if count != getattr(usual, name)]
     if load.codec != usual.codec:
         parts.append(load.codec.upper())
     if load.tls:
         parts.append("TLS")
+    if load.pinned:
+        parts.append("pinned")
     return ", ".join(parts)
 
 

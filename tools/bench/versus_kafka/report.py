@@ -50,7 +50,8 @@ class Figures:
         table.add_column("measure")
         for broker in brokers:
             table.add_column(broker, justify="right")
-        table.add_column("Sprawl / Kafka", justify="right")
+        other = next((broker for broker in brokers if broker not in ("Sprawl", FLOOR)), "Kafka")
+        table.add_column(f"Sprawl / {other}", justify="right")
         table.add_column("Sprawl / floor", justify="right")
         for line in lines:
             ratio = "" if line.ratio is None else f"{line.ratio:.2f}"
