@@ -13,6 +13,7 @@ from typing import Any, Final
 from importlinter import Contract, ContractCheck, fields, output
 
 _DECLARED: Final = re.compile(r"^ *class (\w+)", re.MULTILINE)
+_GENERATED: Final = re.compile(r"^Generated from the declarations", re.MULTILINE)
 _DOCSTRING: Final = re.compile(r'""".*?"""', re.DOTALL)
 
 
@@ -20,7 +21,10 @@ def repeated(folders: list[Path]) -> dict[str, list[str]]:
     """Returns the files of each class name that occurs more than once."""
     found: defaultdict[str, list[str]] = defaultdict(list)
     for path in sorted(path for folder in folders for path in folder.rglob("*.py")):
-        for name in _DECLARED.findall(_DOCSTRING.sub("", path.read_text("utf-8"))):
+        text = path.read_text("utf-8")
+        if _GENERATED.search(text):  # its classes stand in for the declared ones
+            continue
+        for name in _DECLARED.findall(_DOCSTRING.sub("", text)):
             found[name].append(str(path))
     return {name: files for name, files in found.items() if len(files) > 1}
 

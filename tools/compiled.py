@@ -82,10 +82,14 @@ MODULES: Final = """
     sprawl.wire.produce_turns
     sprawl_protocol.batches
     sprawl_protocol.contents
+    sprawl_protocol.field_io
     sprawl_protocol.framing
     sprawl_protocol.produced
     sprawl_protocol.produced_compression
     sprawl_protocol.repeated
+    sprawl_protocol.rows.base
+    sprawl_protocol.rows.classes
+    sprawl_protocol.rows.codec
     sprawl_protocol.work_limit
 """.split()  # noqa: SIM905
 """The modules that every batch passes, and those that inherit from their classes.

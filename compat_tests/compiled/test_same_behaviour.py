@@ -64,7 +64,7 @@ from tools.fuzz import verdicts
 from tools.fuzz.runs import fuzz
 from tools.fuzz.targets import TARGETS
 verdicts.MOST_SECONDS = 100
-for name in ("stored-batches", "write-ahead-log", "requests"):
+for name in ("stored-batches", "write-ahead-log", "requests", "rows"):
     report = fuzz(TARGETS[name], 1, inputs=500)
     assert not report.findings, (name, list(report.findings))
     print(name, report.valid)
@@ -75,10 +75,11 @@ def test_both_builds_accept_the_same_fuzzed_files(build: Path) -> None:
     assert output_of(PARSERS, build) == output_of(PARSERS, SOURCE)
 
 
-def test_the_faults_of_a_test_cluster_work_on_the_compiled_build(build: Path) -> None:
-    """`sprawl.testing` is not compiled, and users run it from compiled wheels."""
+@pytest.mark.parametrize("file", ["testing/test_faults.py", "protocol/test_row_codec.py", "protocol/test_items.py"])
+def test_unit_tests_pass_on_the_compiled_build(build: Path, file: str) -> None:
+    """Users run `sprawl.testing` from compiled wheels, and rows have other classes there."""
     arguments = ["-q", "-x", "-p", "no:cacheprovider", "-o", "pythonpath=", "--import-mode=importlib"]
-    tests = str(TOP / "tests/testing/test_faults.py")
+    tests = str(TOP / "tests" / file)
     output_of(f"import pytest; raise SystemExit(pytest.main({[*arguments, tests]}))", build)
 
 

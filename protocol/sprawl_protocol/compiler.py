@@ -2,7 +2,7 @@
 
 What makes them fast: adjacent fields of fixed width, and the plain lengths between them, are read with one
 `struct.Struct`; a varint of one byte costs one comparison; nested structs are inlined, not called; bytes fields are
-slices of the input, and large ones are handed on uncopied when built.
+slices of the input, save for small records, and large ones are handed on uncopied when built.
 
 What keeps them honest: they are emitted from the same tree that `layout.interpret` walks, and the tests hold both to
 the same bytes, objects and refusals. Nothing from outside ever enters the emitted text.
@@ -14,29 +14,38 @@ import struct
 from collections.abc import Callable
 from itertools import starmap
 from typing import Any, Final, NoReturn
-from uuid import UUID, SafeUUID
+from uuid import UUID
 
 import construct
 
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.layout import Layout, UnsupportedField, construct_of
+from sprawl_protocol.field_io import (
+    ALLOCATION_FACTOR,
+    FREE_ALLOCATION,
+    PASS_THROUGH_BYTES,
+    VIEWED_BYTES,
+    bad_length,
+    bad_tag,
+    tag_size,
+    too_many_objects,
+    trailing,
+    unsupported,
+    uuid_of,
+)
+from sprawl_protocol.layout import Layout, construct_of
 from sprawl_protocol.message import Response, StoredRecord, Struct
-from sprawl_protocol.primitives import MAX_TEXT_BYTES, Blob, Boolean, Buffer, Fixed, Sequence, Text, Uuid
+from sprawl_protocol.primitives import MAX_TEXT_BYTES, Blob, Boolean, Buffer, Fixed, RecordsBlob, Sequence, Text, Uuid
 
-PASS_THROUGH_BYTES: Final = 2048
-"""Bytes fields at least this long become a buffer of their own in what `build` returns."""
-
-FREE_ALLOCATION: Final = 1 << 22
-ALLOCATION_FACTOR: Final = 10
-"""A message may become objects of at most this many times its own size, or `FREE_ALLOCATION` if that is more: enough to
-ask a broker for the log ends of 20,000 partitions, as dashboards do."""
 BROKERS_MORE: Final = 32
 """Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
 
 
+def free_allocation(cls: type[Struct]) -> int:
+    return FREE_ALLOCATION * (BROKERS_MORE if issubclass(cls, (Response, StoredRecord)) else 1)
+
+
 def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, int], Any]:
-    free = FREE_ALLOCATION * (BROKERS_MORE if issubclass(cls, (Response, StoredRecord)) else 1)
-    compiled: Callable[[Buffer, int, int], Any] = _ParserEmitter(free).function(
+    compiled: Callable[[Buffer, int, int], Any] = _ParserEmitter(free_allocation(cls)).function(
         construct_of(cls, version), f"{cls.__name__} v{version}"
     )
     return compiled
@@ -81,54 +90,6 @@ def put_varint(out: bytearray, value: int) -> None:
         out.append(value & 0x7F | 0x80)
         value >>= 7
     out.append(value)
-
-
-_new_uuid = object.__new__
-_set = object.__setattr__
-_uuids: Final = {bytes(16): UUID(int=0)}
-_MOST_UUIDS: Final = 4096
-
-
-def uuid_of(raw: bytes) -> UUID:
-    """`UUID(bytes=raw)` without its checks.
-
-    Requests name the same topics again and again, so the objects are kept. A dict finds an identical key without
-    calling `UUID.__eq__`.
-    """
-    known = _uuids.get(raw)
-    if known is not None:
-        return known
-    made = _new_uuid(UUID)
-    _set(made, "int", int.from_bytes(raw, "big"))
-    _set(made, "is_safe", SafeUUID.unknown)
-    if len(_uuids) >= _MOST_UUIDS:
-        _uuids.clear()
-    _uuids[raw] = made
-    return made
-
-
-def bad_length(length: int, left: int) -> NoReturn:
-    raise ProtocolError(f"a length of {length} where {left} bytes are left")
-
-
-def bad_tag(tag: int, previous: int) -> NoReturn:
-    raise ProtocolError(f"tagged field {tag} behind {previous}: tags must ascend")
-
-
-def tag_size(tag: int, over: int) -> NoReturn:
-    raise ProtocolError(f"tagged field {tag} does not end where it says, but {over} bytes later")
-
-
-def too_many_objects() -> NoReturn:
-    raise ProtocolError(f"the message would take more than {ALLOCATION_FACTOR} times its size in memory")
-
-
-def trailing(count: int) -> NoReturn:
-    raise ProtocolError(f"{count} bytes behind the message's end")
-
-
-def unsupported(name: str) -> NoReturn:
-    raise UnsupportedField(f"{name} is set, but this version does not have it")
 
 
 def null_in(name: str) -> NoReturn:
@@ -306,6 +267,8 @@ class _ParserEmitter(_Emitter):
     def sized(self, content: Text | Blob, target: str) -> None:
         n = self.length(content)
         made = "str(buf[pos:end], 'utf-8', 'replace')" if isinstance(content, Text) else "buf[pos:end]"
+        if isinstance(content, RecordsBlob):
+            made = f"{made}.tobytes() if {n} < {VIEWED_BYTES} else {made}"
         self.line(f"if {n} >= 0:")
         self.line(f"    end = pos + {n}")
         self.line(f"    if end > size: bad_length({n}, size - pos)")
@@ -321,7 +284,7 @@ class _ParserEmitter(_Emitter):
     def sequence(self, content: Sequence, target: str) -> None:
         n = self.length(content)
         element = content.element
-        cost = _object_cost(element)
+        cost = object_cost(element)
         self.line(f"if not {n}: {target} = []")
         self.line(f"elif {n} > 0:")
         self.depth += 1
@@ -573,10 +536,6 @@ class _BuilderEmitter(_Emitter):
         self.depth += 1
         self.line(f"for {element} in {items}:")
         self.depth += 1
-        if isinstance(content.element, Layout) and "encoded" in content.element.cls.__struct_fields__:
-            self.line(f"if {element}.encoded:")
-            self.line(f"    {self.out} += {element}.encoded")
-            self.line("    continue")
         self.value(content.element, element, name)
         self.flush()
         self.depth -= 2
@@ -640,7 +599,7 @@ def _row_letters(layout: Layout) -> str:
     return "".join(number.format for number in numbers) if is_row else ""
 
 
-def _object_cost(content: construct.Construct) -> int:
+def object_cost(content: construct.Construct) -> int:
     """About how many bytes of memory one parsed element takes, beyond what its own arrays are charged for."""
     match content:
         case Layout():
@@ -664,4 +623,4 @@ def _field_cost(content: construct.Construct) -> int:
         case Sequence():
             return 64
         case _:
-            return _object_cost(content)
+            return object_cost(content)

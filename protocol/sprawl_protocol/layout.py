@@ -19,6 +19,7 @@ from sprawl_protocol.primitives import (
     Blob,
     Boolean,
     Fixed,
+    RecordsBlob,
     Sequence,
     Text,
     Uuid,
@@ -198,8 +199,10 @@ def _content(kind: FieldType, version: int, compact: bool, nullable: bool) -> co
     match kind.name:
         case "string":
             return Text(compact, nullable)
-        case "bytes" | "records":
+        case "bytes":
             return Blob(compact, nullable)
+        case "records":
+            return RecordsBlob(compact, nullable)
         case "uuid":
             return _UUID
         case name:

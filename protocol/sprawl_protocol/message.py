@@ -20,9 +20,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from struct import Struct as Packing
-from typing import Any, ClassVar, Final, Self, cast, dataclass_transform
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Self, cast, dataclass_transform
 
 import msgspec
 
@@ -30,6 +30,9 @@ from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.items import Items, error_response
 from sprawl_protocol.primitives import Buffer
+
+if TYPE_CHECKING:
+    from sprawl_protocol.rows.base import CompiledRow
 
 LATEST: Final = 32767
 OWN_TAG: Final = 118
@@ -81,8 +84,9 @@ binary: Final = FieldType("bytes")
 records: Final = FieldType("records")
 
 
-def array(of: FieldType | type[Struct]) -> FieldType:
-    return FieldType("array", element=of if isinstance(of, FieldType) else struct(of))
+def array(of: FieldType | type[Struct] | type[CompiledRow]) -> FieldType:
+    """A compiled row stands in for its declared struct: it has the same `FIELDS`, attributes and constructor."""
+    return FieldType("array", element=of if isinstance(of, FieldType) else struct(cast("type[Struct]", of)))
 
 
 def struct(of: type[Struct]) -> FieldType:
@@ -181,13 +185,14 @@ class Struct(msgspec.Struct, metaclass=_Declared):
 
     @classmethod
     def parse(cls, buffer: Buffer, version: int, offset: int = 0, tail: int = 0) -> Self:
-        """The message that fills `buffer` from `offset` to its end. Bytes fields are views into it.
+        """The message that fills `buffer` from `offset` to its end. Bytes fields are views into it, but small
+        records are `bytes`.
 
         Up to `tail` bytes behind the message are passed over. Raises `ProtocolError` for anything else.
         """
         parser = cls._parsers.get(version)
         if parser is None:
-            parser = _compile(cls, version, "parser")
+            parser = cls._parsers[version] = codec_function(cls, version, "parse")
         parsed: Self = parser(buffer, offset, tail)
         return parsed
 
@@ -198,7 +203,7 @@ class Struct(msgspec.Struct, metaclass=_Declared):
         """
         builder = self._builders.get(version)
         if builder is None:
-            builder = _compile(type(self), version, "builder")
+            builder = self._builders[version] = codec_function(type(self), version, "build")
         return builder(self)
 
     def encode(self, version: int) -> bytes:
@@ -248,7 +253,7 @@ class Response(Struct):
         """The response as `build` returns it, with its length and header before it."""
         framer = self._framers.get(version)
         if framer is None:
-            framer = _compile(type(self), version, "framer")
+            framer = self._framers[version] = codec_function(type(self), version, "frame")
         return framer(self, correlation_id)
 
 
@@ -283,16 +288,18 @@ class Request(Struct):
         return 2 if cls.is_flexible(version) else 1
 
 
-def _compile(cls: type[Struct], version: int, kind: str) -> Callable[..., Any]:
+def codec_function(cls: type[Struct], version: int, action: str) -> Callable[..., Any]:
+    """Makes the function to "parse", "build" or "frame" one version. Raises `ProtocolError`."""
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise ProtocolError(f"{cls.__name__} has versions {cls.MIN_VERSION} to {cls.MAX_VERSION}, not {version}")
     from sprawl_protocol.compiler import compile_builder, compile_framer, compile_parser
+    from sprawl_protocol.field_io import IS_COMPILED
 
-    if kind == "parser":
-        cls._parsers[version] = compile_parser(cls, version)
-        return cls._parsers[version]
-    if kind == "framer" and issubclass(cls, Response):
-        cls._framers[version] = compile_framer(cls, version)
-        return cls._framers[version]
-    cls._builders[version] = compile_builder(cls, version)
-    return cls._builders[version]
+    if IS_COMPILED:
+        from sprawl_protocol.rows.codec import FUNCTIONS
+
+        if (cls, action) in FUNCTIONS:
+            return partial(FUNCTIONS[cls, action], version)
+    if action == "frame" and issubclass(cls, Response):
+        return compile_framer(cls, version)
+    return compile_parser(cls, version) if action == "parse" else compile_builder(cls, version)

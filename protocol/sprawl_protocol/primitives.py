@@ -173,7 +173,7 @@ class Text(construct.Construct):
 
 
 class Blob(construct.Construct):
-    """Bytes behind their length; record batches are such bytes too, and stay opaque here."""
+    """Bytes behind their length."""
 
     def __init__(self, compact: bool, nullable: bool) -> None:
         super().__init__()
@@ -192,6 +192,10 @@ class Blob(construct.Construct):
             self.length.build_stream(len(obj), stream)
             stream.write(obj)
         return obj
+
+
+class RecordsBlob(Blob):
+    """Record batches, which stay opaque here."""
 
 
 class Sequence(construct.Construct):

@@ -241,7 +241,6 @@ class AnyNodeFetch(ConsumerFetch):
             state.last_stable_offset = remote.last_stable_offset
         self.rows[wanted] = state
         if self._is_full:
-            state.encoded = state.encode(self.context.api_version)
             wanted.idle_row = state
 
     def _has_room_for(self, wanted: Wanted, row: PartitionData) -> bool:

@@ -119,8 +119,8 @@ class Wanted:
             self.watched.log.round.add(session.resume)
         session.has_news = session.due[self] = True
 
-    def new_idle_row(self, version: int) -> PartitionData:
-        """Returns the partition's state, encoded once for all responses until the next news."""
+    def new_idle_row(self) -> PartitionData:
+        """Returns the partition's state, which serves all responses until the next news."""
         assert self.partition is not None, "a partition that was not found has a row with an error"
         log, high_watermark = self.partition.log, self.partition.replica.high_watermark
         row = self.idle_row = PartitionData(
@@ -129,7 +129,6 @@ class Wanted:
             last_stable_offset=log.last_stable_offset(high_watermark),
             log_start_offset=log.log_start_offset,
         )
-        row.encoded = row.encode(version)
         return row
 
     def _end_rest(self) -> None:
@@ -275,13 +274,13 @@ class FetchSession:
             if wanted in self.due:
                 self.due[wanted] = self.due.pop(wanted)
 
-    def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
+    def respond(self, rows: dict[Wanted, PartitionData], *, is_full: bool) -> FetchResponse:
         """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
         topics: list[FetchableTopicResponse] = []
         for _, alike in groupby(self.partitions if is_full else rows, _TOPIC_OF):
             partitions: list[PartitionData] = []
             for wanted in alike:
-                partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
+                partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row())
             topic = wanted.topic
             topic.traffic.fetches += len(partitions)
             topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))

@@ -24,7 +24,7 @@ from sprawl.links.mirror_steps import (
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import PartitionData
-from sprawl_protocol.messages.fetch import EpochEndOffset
+from sprawl_protocol.messages.parts import EpochEndOffset
 from sprawl_protocol.records import Record, build_batch, stamp
 
 EPOCHS = LeaderEpochs([(2, 0), (5, 60), (7, 80)])

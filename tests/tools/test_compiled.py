@@ -15,7 +15,7 @@ from packaging.requirements import Requirement
 from packaging.version import Version
 
 from sprawl_protocol.primitives import let_other_threads_run
-from tools import compiled
+from tools import compiled, row_codec
 
 TOP = Path(__file__).parents[2]
 
@@ -114,3 +114,8 @@ def test_no_edit_is_hidden_by_an_earlier_build(tmp_path):
         assert python("from sprawl import hot; print(hot.limit(), hot.__file__[-3:])", build) == f"{limit} .so"
     assert python(make, TOP) == build
     assert not [*(tmp_path / "sprawl").rglob("*.so"), *(tmp_path / "protocol").rglob("*.so")]
+
+
+def test_the_generated_rows_and_their_codec_are_current():
+    for path, text in row_codec.generated().items():
+        assert path.read_text() == text, "run python -m tools.row_codec"

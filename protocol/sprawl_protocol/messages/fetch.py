@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl_protocol.api import ApiKey
+from sprawl_protocol.field_io import IS_COMPILED
 from sprawl_protocol.items import Items
 from sprawl_protocol.message import (
     Request,
@@ -17,58 +18,28 @@ from sprawl_protocol.message import (
     int16,
     int32,
     int64,
-    records,
     string,
     struct,
     uuid,
 )
-from sprawl_protocol.messages.parts import LeaderIdAndEpoch, NodeEndpoint
-from sprawl_protocol.primitives import INT32_MAX, INT64_MAX, NO_ID, Buffer
+from sprawl_protocol.messages.parts import NodeEndpoint
+from sprawl_protocol.primitives import INT32_MAX, NO_ID
 
+if TYPE_CHECKING or IS_COMPILED:
+    from sprawl_protocol.rows.classes import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
+else:
+    from sprawl_protocol.rows.declared import FetchableTopicResponse, FetchPartition, FetchTopic, PartitionData
 
-class EpochEndOffset(Struct, frozen=True):
-    epoch: int = field(int32, "12+", default=-1)
-    end_offset: int = field(int64, "12+", default=-1)
-
-
-class SnapshotId(Struct, frozen=True):
-    end_offset: int = field(int64, default=-1)
-    epoch: int = field(int32, default=-1)
-
-
-_NO_DIVERGENCE: Final = EpochEndOffset()
-_NO_LEADER: Final = LeaderIdAndEpoch()
-_NO_SNAPSHOT: Final = SnapshotId()
-"""Shared by all answers that have nothing to say there. Assign another object, and leave these as they are."""
-
-
-class AbortedTransaction(Struct):
-    producer_id: int = field(int64, "4+", default=0)
-    first_offset: int = field(int64, "4+", default=0)
-
-
-class PartitionData(Struct, flexible="12+"):
-    partition_index: int = field(int32, default=0)
-    error_code: int = field(int16, default=0)
-    high_watermark: int = field(int64, default=0)
-    last_stable_offset: int = field(int64, "4+", default=-1, ignorable=True)
-    log_start_offset: int = field(int64, "5+", default=-1, ignorable=True)
-    diverging_epoch: EpochEndOffset = field(struct(EpochEndOffset), "12+", default=_NO_DIVERGENCE, tag=0, tagged="12+")
-    current_leader: LeaderIdAndEpoch = field(struct(LeaderIdAndEpoch), "12+", default=_NO_LEADER, tag=1, tagged="12+")
-    snapshot_id: SnapshotId = field(struct(SnapshotId), "12+", default=_NO_SNAPSHOT, tag=2, tagged="12+")
-    aborted_transactions: list[AbortedTransaction] | None = field(
-        array(AbortedTransaction), "4+", default_factory=list, nullable="4+", ignorable=True
-    )
-    preferred_read_replica: int = field(int32, "11+", default=-1)
-    records: Buffer | None = field(records, default=b"", nullable="0+")
-    encoded: bytes = b""
-    """The result of `encode`, for a row that many responses of one version share. They are built from these bytes."""
-
-
-class FetchableTopicResponse(Struct):
-    topic: str = field(string, "0-12", default="", ignorable=True)
-    topic_id: UUID = field(uuid, "13+", default=NO_ID, ignorable=True)
-    partitions: list[PartitionData] = field(array(PartitionData), default_factory=list)
+__all__ = [
+    "FetchPartition",
+    "FetchRequest",
+    "FetchResponse",
+    "FetchTopic",
+    "FetchableTopicResponse",
+    "ForgottenTopic",
+    "PartitionData",
+    "ReplicaState",
+]
 
 
 class FetchResponse(Response, api_key=ApiKey.FETCH, versions="4-18", flexible="12+"):
@@ -86,23 +57,6 @@ class ReplicaState(Struct, frozen=True):
 
 _NO_REPLICA: Final = ReplicaState()
 """Shared by all requests of consumers."""
-
-
-class FetchPartition(Struct):
-    partition: int = field(int32, default=0)
-    current_leader_epoch: int = field(int32, "9+", default=-1, ignorable=True)
-    fetch_offset: int = field(int64, default=0)
-    last_fetched_epoch: int = field(int32, "12+", default=-1)
-    log_start_offset: int = field(int64, "5+", default=-1, ignorable=True)
-    partition_max_bytes: int = field(int32, default=0)
-    replica_directory_id: UUID = field(uuid, "17+", default=NO_ID, tag=0, tagged="17+", ignorable=True)
-    high_watermark: int = field(int64, "18+", default=INT64_MAX, tag=1, tagged="18+", ignorable=True)
-
-
-class FetchTopic(Struct):
-    topic: str = field(string, "0-12", default="", ignorable=True)
-    topic_id: UUID = field(uuid, "13+", default=NO_ID, ignorable=True)
-    partitions: list[FetchPartition] = field(array(FetchPartition), default_factory=list)
 
 
 class ForgottenTopic(Struct):

@@ -1,10 +1,10 @@
-"""Parts that messages of several families have in common."""
+"""Parts that messages of several families have in common, and parts of the rows of Produce and Fetch."""
 
 from __future__ import annotations
 
 from uuid import UUID
 
-from sprawl_protocol.message import Struct, array, field, int16, int32, string, uint16, uuid
+from sprawl_protocol.message import Struct, array, field, int16, int32, int64, string, uint16, uuid
 from sprawl_protocol.primitives import NO_ID
 
 
@@ -27,6 +27,26 @@ class KRaftVersionFeature(Struct):
 class LeaderIdAndEpoch(Struct, frozen=True):
     leader_id: int = field(int32, default=-1)
     leader_epoch: int = field(int32, default=-1)
+
+
+class BatchIndexAndErrorMessage(Struct):
+    batch_index: int = field(int32, "8+", default=0)
+    batch_index_error_message: str | None = field(string, "8+", default=None, nullable="8+")
+
+
+class EpochEndOffset(Struct, frozen=True):
+    epoch: int = field(int32, "12+", default=-1)
+    end_offset: int = field(int64, "12+", default=-1)
+
+
+class SnapshotId(Struct, frozen=True):
+    end_offset: int = field(int64, default=-1)
+    epoch: int = field(int32, default=-1)
+
+
+class AbortedTransaction(Struct):
+    producer_id: int = field(int64, "4+", default=0)
+    first_offset: int = field(int64, "4+", default=0)
 
 
 class NodeEndpoint(Struct):

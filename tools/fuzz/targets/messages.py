@@ -14,6 +14,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.framing import FrameReader, parse_request_header
 from sprawl_protocol.message import Request, Response, Struct
 from sprawl_protocol.messages import REQUESTS
+from sprawl_protocol.rows.base import CompiledRow
 from tools.arbitrary_messages import every_version, message
 from tools.fuzz.verdicts import FuzzTarget
 
@@ -38,7 +39,7 @@ def plain(value: object) -> object:
     """Returns the content of views, so that messages of different buffers can be compared. NaN equals NaN by name."""
     if isinstance(value, memoryview):
         return bytes(value)
-    if isinstance(value, Struct):
+    if isinstance(value, Struct | CompiledRow):
         return [(field.name, plain(getattr(value, field.name))) for field in value.FIELDS]
     if isinstance(value, list):
         return [plain(one) for one in value]

@@ -1,0 +1,379 @@
+"""Reads and writes single fields for the generated `rows/codec.py`, with functions that mypyc turns into plain C.
+
+The limits and refusals of parsing live here too, because `compiler.py` must have the same.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, NoReturn, final
+from uuid import UUID, SafeUUID
+
+from librt.strings import (
+    BytesWriter,
+    read_i8,
+    read_i16_be,
+    read_i32_be,
+    read_i64_be,
+    write_i8,
+    write_i16_be,
+    write_i32_be,
+    write_i64_be,
+)
+from mypy_extensions import mypyc_attr
+
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.layout import UnsupportedField
+from sprawl_protocol.primitives import MAX_TEXT_BYTES, MAX_VARINT_BYTES, NO_ID, NULL, Buffer
+
+IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))
+
+VIEWED_BYTES: Final = 8192
+"""Parsed records of at least this length are a view into the message. Shorter ones are `bytes`."""
+PASS_THROUGH_BYTES: Final = 2048
+"""Bytes fields at least this long become a buffer of their own in what `build` returns."""
+
+FREE_ALLOCATION: Final = 1 << 22
+ALLOCATION_FACTOR: Final = 10
+"""A message may become objects of at most this many times its own size, or `FREE_ALLOCATION` if that is more: enough to
+ask a broker for the log ends of 20,000 partitions, as dashboards do."""
+
+_SHORT_WINDOW: Final = 256
+"""Bytes that are copied where large records are likely to follow."""
+_LONG_WINDOW: Final = 2 * VIEWED_BYTES
+_UUID_BYTES: Final = 16
+_LENGTH_BYTES: Final = 4
+
+_new_object: Final = object.__new__
+_set_attribute: Final = object.__setattr__
+_uuids: Final = {bytes(_UUID_BYTES): NO_ID}
+_MOST_UUIDS: Final = 4096
+
+
+def uuid_of(raw: bytes) -> UUID:
+    """`UUID(bytes=raw)` without its checks.
+
+    Requests name the same topics again and again, so the objects are kept. A dict finds an identical key without
+    calling `UUID.__eq__`.
+    """
+    known = _uuids.get(raw)
+    if known is not None:
+        return known
+    made = _new_object(UUID)
+    _set_attribute(made, "int", int.from_bytes(raw, "big"))
+    _set_attribute(made, "is_safe", SafeUUID.unknown)
+    if len(_uuids) >= _MOST_UUIDS:
+        _uuids.clear()
+    _uuids[raw] = made
+    return made
+
+
+def bad_length(length: int, left: int) -> NoReturn:
+    raise ProtocolError(f"a length of {length} where {left} bytes are left")
+
+
+def bad_tag(tag: int, previous: int) -> NoReturn:
+    raise ProtocolError(f"tagged field {tag} behind {previous}: tags must ascend")
+
+
+def tag_size(tag: int, over: int) -> NoReturn:
+    raise ProtocolError(f"tagged field {tag} does not end where it says, but {over} bytes later")
+
+
+def too_many_objects() -> NoReturn:
+    raise ProtocolError(f"the message would take more than {ALLOCATION_FACTOR} times its size in memory")
+
+
+def trailing(count: int) -> NoReturn:
+    raise ProtocolError(f"{count} bytes behind the message's end")
+
+
+def _out_of_range(value: int, bits: int) -> NoReturn:
+    raise struct.error(f"{value} does not fit into {bits} bits")
+
+
+def unsupported(name: str) -> NoReturn:
+    raise UnsupportedField(f"{name} is set, but this version does not have it")
+
+
+@final
+@mypyc_attr(acyclic=True)
+class FieldReader:
+    """Reads one message. All methods raise `ProtocolError`.
+
+    librt reads only from `bytes`, so the reader copies a window of the message. The window skips large records.
+    """
+
+    def __init__(self, buffer: Buffer, offset: int, flexible: bool, free_allocation: int) -> None:
+        self._buffer = buffer
+        self._size = len(buffer)
+        self._flexible = flexible
+        self._budget = max(free_allocation, ALLOCATION_FACTOR * self._size)
+        """Bytes of memory that further objects may take."""
+        self._position = offset
+        self._window = bytes(buffer) if self._size <= VIEWED_BYTES else b""
+        self._window_start = 0
+
+    def _take(self, size: int) -> int:
+        """Passes `size` bytes, and returns their index in the window, which may be a new one."""
+        index = self._position - self._window_start
+        if index + size > len(self._window):
+            self._move_window(size)
+            index = 0
+        self._position += size
+        return index
+
+    def _move_window(self, needed: int) -> None:
+        start = self._position
+        if start + needed > self._size:
+            raise ProtocolError("the message ends too early")
+        is_used_up = 0 < start - self._window_start <= len(self._window)
+        size = needed + (_LONG_WINDOW if is_used_up else _SHORT_WINDOW)
+        self._window = bytes(self._buffer[start : start + size])
+        self._window_start = start
+
+    def _bytes(self, size: int) -> bytes:
+        index = self._take(size)
+        return self._window[index : index + size]
+
+    def _check_length(self, length: int, least: int) -> None:
+        """Refuses a number of things that cannot follow, if each takes `least` bytes."""
+        left = self._size - self._position
+        if length < 0 or length * least > left:
+            bad_length(length, left)
+
+    def int8(self) -> int:
+        index = self._take(1)
+        return read_i8(self._window, index)
+
+    def int16(self) -> int:
+        index = self._take(2)
+        return read_i16_be(self._window, index)
+
+    def int32(self) -> int:
+        index = self._take(4)
+        return read_i32_be(self._window, index)
+
+    def int64(self) -> int:
+        index = self._take(8)
+        return read_i64_be(self._window, index)
+
+    def varint(self) -> int:
+        value = 0
+        for shift in range(0, 7 * MAX_VARINT_BYTES, 7):
+            byte = self.int8()
+            value |= (byte & 0x7F) << shift
+            if byte >= 0:
+                if value >> 32:
+                    break
+                return value
+        raise ProtocolError("a varint of more than 32 bits")
+
+    def uuid(self) -> UUID:
+        return uuid_of(self._bytes(_UUID_BYTES))
+
+    def string(self) -> str:
+        text = self.nullable_string()
+        if text is None:
+            bad_length(NULL, self._size - self._position)
+        return text
+
+    def nullable_string(self) -> str | None:
+        length = self.varint() - 1 if self._flexible else self.int16()
+        if length == NULL:
+            return None
+        if length > MAX_TEXT_BYTES:
+            bad_length(length, self._size - self._position)
+        self._check_length(length, 1)
+        return self._bytes(length).decode("utf-8", "replace")
+
+    def nullable_records(self) -> Buffer | None:
+        length = self.length()
+        if length == NULL:
+            return None
+        self._check_length(length, 1)
+        if length < VIEWED_BYTES:
+            return self._bytes(length)
+        start = self._position
+        self._position += length
+        return memoryview(self._buffer)[start : self._position]
+
+    def length(self) -> int:
+        """Returns the unchecked length of an array or of records."""
+        return self.varint() - 1 if self._flexible else self.int32()
+
+    def admit_elements(self, count: int, least: int, cost: int) -> None:
+        """Checks an array before it is made. An element takes `least` bytes of the message, and `cost` of memory."""
+        self._check_length(count, least)
+        if cost > ALLOCATION_FACTOR * least:
+            self._budget -= count * cost
+            if self._budget < 0:
+                too_many_objects()
+
+    def tag_count(self) -> int:
+        if not self._flexible:
+            return 0
+        count = self.varint()
+        self._check_length(count, 2)
+        return count
+
+    def begin_tag(self, previous: int) -> tuple[int, int]:
+        """Returns the tag of the next tagged field, and the position of its end."""
+        tag = self.varint()
+        if tag <= previous:
+            bad_tag(tag, previous)
+        length = self.varint()
+        self._check_length(length, 1)
+        return tag, self._position + length
+
+    def end_tag(self, tag: int, end: int) -> None:
+        if self._position != end:
+            tag_size(tag, self._position - end)
+
+    def skip_to(self, position: int) -> None:
+        self._position = position
+
+    def skip_tags(self) -> None:
+        tag = -1
+        for _ in range(self.tag_count()):
+            tag, end = self.begin_tag(tag)
+            self.skip_to(end)
+
+    def end_message(self, tail: int) -> None:
+        """Refuses more than `tail` bytes behind the message."""
+        if self._size - self._position > tail:
+            trailing(self._size - self._position)
+
+
+@final
+@mypyc_attr(acyclic=True)
+class FieldWriter:
+    """Writes one message. A number that does not fit its field raises `struct.error`, as in `compiler.py`."""
+
+    def __init__(self, flexible: bool) -> None:
+        self._flexible = flexible
+        self._out = BytesWriter()
+        self._passed: list[Buffer] = []
+        """Large records, which are not copied."""
+        self._cuts: list[int] = []
+        """Their places in `_out`."""
+
+    def int8(self, value: int) -> None:
+        try:
+            write_i8(self._out, value)
+        except (OverflowError, ValueError):
+            _out_of_range(value, 8)
+
+    def int16(self, value: int) -> None:
+        try:
+            write_i16_be(self._out, value)
+        except (OverflowError, ValueError):
+            _out_of_range(value, 16)
+
+    def int32(self, value: int) -> None:
+        try:
+            write_i32_be(self._out, value)
+        except (OverflowError, ValueError):
+            _out_of_range(value, 32)
+
+    def int64(self, value: int) -> None:
+        try:
+            write_i64_be(self._out, value)
+        except (OverflowError, ValueError):
+            _out_of_range(value, 64)
+
+    def varint(self, value: int) -> None:
+        while value >= 0x80:
+            self._out.append(value & 0x7F | 0x80)
+            value >>= 7
+        self._out.append(value)
+
+    def uuid(self, value: UUID) -> None:
+        self._out.write(value.int.to_bytes(_UUID_BYTES, "big"))
+
+    def string(self, text: str) -> None:
+        encoded = text.encode()
+        self._string_length(len(encoded))
+        self._out.write(encoded)
+
+    def nullable_string(self, text: str | None) -> None:
+        if text is None:
+            self._string_length(NULL)
+        else:
+            self.string(text)
+
+    def _string_length(self, length: int) -> None:
+        if self._flexible:
+            self.varint(length + 1)
+        else:
+            self.int16(length)
+
+    def nullable_records(self, records: Buffer | None) -> None:
+        if records is None:
+            self.length(NULL)
+            return
+        length = len(records)
+        self.length(length)
+        if length >= PASS_THROUGH_BYTES:
+            self._passed.append(records)
+            self._cuts.append(len(self._out))
+        elif length:
+            self._out.write(bytes(records))
+
+    def length(self, length: int) -> None:
+        """Writes the length of an array or of records."""
+        if self._flexible:
+            self.varint(length + 1)
+        else:
+            self.int32(length)
+
+    def tag_count(self, count: int) -> None:
+        if self._flexible:
+            self.varint(count)
+
+    def begin_tag(self, tag: int) -> int:
+        """Returns the start of the field's value, for `end_tag`. The value must not have records."""
+        self.varint(tag)
+        self._out.append(0)
+        return len(self._out)
+
+    def end_tag(self, start: int) -> None:
+        """Puts the length before the value, where `begin_tag` has left one byte."""
+        end: int = len(self._out)
+        if end - start < 0x80:
+            self._out[start - 1] = end - start
+            return
+        value = self._out.getvalue()[start:]
+        self._out.truncate(start - 1)
+        self.varint(len(value))
+        self._out.write(value)
+
+    def begin_response(self, correlation_id: int) -> None:
+        """Writes the header, behind room for the length of the `frame`."""
+        self.int32(0)
+        self.int32(correlation_id)
+        self.tag_count(0)
+
+    def frame(self) -> list[Buffer]:
+        size: int = len(self._out) - _LENGTH_BYTES
+        for records in self._passed:
+            size += len(records)
+        if size >> 31:
+            _out_of_range(size, 32)
+        for index in range(_LENGTH_BYTES):
+            self._out[index] = size >> 8 * (_LENGTH_BYTES - 1 - index) & 0xFF
+        return self.buffers()
+
+    def buffers(self) -> list[Buffer]:
+        written = self._out.getvalue()
+        if not self._passed:
+            return [written]
+        buffers: list[Buffer] = []
+        start = 0
+        for index, cut in enumerate(self._cuts):
+            buffers.append(written[start:cut])
+            buffers.append(self._passed[index])
+            start = cut
+        if start < len(written):
+            buffers.append(written[start:])
+        return buffers

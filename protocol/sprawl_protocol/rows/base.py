@@ -1,0 +1,32 @@
+"""Gives the generated rows the behaviour that other parts of messages get from msgspec."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any, ClassVar, Final
+
+from mypy_extensions import mypyc_attr
+
+from sprawl_protocol.message import Field, Struct, array
+
+NEW_LIST: Final[list[Any]] = []
+"""Default of an argument, for which the row makes an empty list of its own. None is a value of some lists."""
+
+
+@mypyc_attr(acyclic=True)
+class CompiledRow:
+    FIELDS: ClassVar[tuple[Field, ...]] = ()
+
+    def __repr__(self) -> str:
+        values = ", ".join([f"{field.name}={getattr(self, field.name)!r}" for field in type(self).FIELDS])
+        return f"{type(self).__name__}({values})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return type(self), tuple([getattr(self, field.name) for field in type(self).FIELDS])
+
+
+def fields_of(declared: type[Struct], **lists: type[CompiledRow]) -> tuple[Field, ...]:
+    """Returns the declared fields. `lists` has the generated class for each field that lists other rows."""
+    return tuple(
+        [replace(field, type=array(lists[field.name])) if field.name in lists else field for field in declared.FIELDS]
+    )
