@@ -38,6 +38,7 @@ MODULES: Final = """
     sprawl.any_node.produce
     sprawl.any_node.relay
     sprawl.collectors.traffic
+    sprawl.config.append_rules
     sprawl.diskless.replica
     sprawl.handlers.fetch
     sprawl.handlers.offsets
@@ -48,6 +49,7 @@ MODULES: Final = """
     sprawl.partitions.fetcher
     sprawl.partitions.followed
     sprawl.partitions.insync
+    sprawl.partitions.open_partitions
     sprawl.partitions.partition
     sprawl.partitions.rejected_batches
     sprawl.partitions.replica
@@ -62,13 +64,18 @@ MODULES: Final = """
     sprawl.raft.idle_fetch
     sprawl.reporting.producer_traffic
     sprawl.runtime.build
+    sprawl.runtime.sync_meter
+    sprawl.storage.checkpoints
     sprawl.storage.epochs
     sprawl.storage.flusher
+    sprawl.storage.generation
     sprawl.storage.log
+    sprawl.storage.producer_state
     sprawl.storage.producers
     sprawl.storage.round
     sprawl.storage.segment
     sprawl.storage.segments
+    sprawl.storage.syncing
     sprawl.storage.tail
     sprawl.storage.transactions
     sprawl.storage.write_ahead
@@ -81,6 +88,7 @@ MODULES: Final = """
     sprawl.wire.pipeline
     sprawl.wire.produce_turns
     sprawl_protocol.batches
+    sprawl_protocol.buffers
     sprawl_protocol.contents
     sprawl_protocol.field_io
     sprawl_protocol.framing
@@ -90,6 +98,7 @@ MODULES: Final = """
     sprawl_protocol.rows.base
     sprawl_protocol.rows.classes
     sprawl_protocol.rows.codec
+    sprawl_protocol.topic_rules
     sprawl_protocol.work_limit
 """.split()  # noqa: SIM905
 """The modules that every batch passes, and those that inherit from their classes.

@@ -30,7 +30,19 @@ from collections.abc import Iterable
 from typing import Final
 
 from crc32c import crc32c
+from librt.strings import (
+    BytesWriter,
+    read_i8,
+    read_i16_be,
+    read_i32_be,
+    read_i64_be,
+    read_u32_be,
+    write_i32_be,
+    write_i64_be,
+)
+from mypy_extensions import mypyc_attr
 
+from sprawl_protocol.buffers import cut, window, writable
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.primitives import STEPS_AT_ONCE, Buffer, let_other_threads_run
@@ -55,6 +67,7 @@ _PLACE: Final = struct.Struct(">qiibIhi")
 _STAMP_OFFSET: Final = struct.Struct(">q")
 _STAMP_EPOCH: Final = struct.Struct(">i")
 _CRC: Final = struct.Struct(">I")
+MAGIC_AT: Final = 16
 _CRC_AT: Final = 17
 CRC_FROM: Final = 21
 """Position in the batch from which on the checksum covers it."""
@@ -66,8 +79,9 @@ _COUNT_AT: Final = 57
 _TIMESTAMP: Final = struct.Struct(">q")
 
 
+@mypyc_attr(acyclic=True)
 class BatchHeader:
-    """A batch's first 61 bytes, read from `buf` at `pos`. Made by `read_header` only, which checks them."""
+    """A batch's first 61 bytes. Made by `read_header` only, which checks them."""
 
     __slots__ = (
         "attributes",
@@ -86,23 +100,20 @@ class BatchHeader:
         "size",
     )
 
-    def __init__(self, buf: Buffer, pos: int) -> None:
-        fields: tuple[int, ...] = _HEADER.unpack_from(buf, pos)
-        (
-            self.base_offset,
-            self.batch_length,
-            self.partition_leader_epoch,
-            self.magic,
-            self.crc,
-            self.attributes,
-            self.last_offset_delta,
-            self.base_timestamp,
-            self.max_timestamp,
-            self.producer_id,
-            self.producer_epoch,
-            self.base_sequence,
-            self.record_count,
-        ) = fields
+    def __init__(self, batch: bytes) -> None:
+        self.base_offset: int = read_i64_be(batch, 0)
+        self.batch_length: int = read_i32_be(batch, 8)
+        self.partition_leader_epoch: int = read_i32_be(batch, 12)
+        self.magic: int = read_i8(batch, 16)
+        self.crc: int = read_u32_be(batch, 17)
+        self.attributes: int = read_i16_be(batch, 21)
+        self.last_offset_delta: int = read_i32_be(batch, 23)
+        self.base_timestamp: int = read_i64_be(batch, 27)
+        self.max_timestamp: int = read_i64_be(batch, 35)
+        self.producer_id: int = read_i64_be(batch, 43)
+        self.producer_epoch: int = read_i16_be(batch, 51)
+        self.base_sequence: int = read_i32_be(batch, 53)
+        self.record_count: int = read_i32_be(batch, 57)
         self.size = LOG_OVERHEAD + self.batch_length
         """Bytes of the whole batch."""
 
@@ -156,7 +167,7 @@ def read_header(buf: Buffer, pos: int = 0) -> BatchHeader:
     left = len(buf) - pos
     if left < HEADER_SIZE:
         raise ProtocolError(f"a batch header takes {HEADER_SIZE} bytes, {left} are left")
-    header = BatchHeader(buf, pos)
+    header = BatchHeader(window(buf, pos, HEADER_SIZE))
     if header.magic != MAGIC:
         raise ProtocolError(f"record batch magic {header.magic}; only version {MAGIC} is kept here")
     if not HEADER_SIZE <= header.size <= left:
@@ -228,13 +239,27 @@ def select(buf: memoryview, offset: int, until: int, room: int, minimum_one: boo
 
 
 def check_crc(buf: Buffer, pos: int, header: BatchHeader) -> bool:
-    return bool(crc32c(memoryview(buf)[pos + CRC_FROM : pos + header.size]) == header.crc)
+    crc: int = crc32c(cut(buf, pos + CRC_FROM, pos + header.size))
+    return crc == header.crc
 
 
 def stamp(buf: memoryview | bytearray, pos: int, base_offset: int, leader_epoch: int) -> None:
     """Write the batch's place into it. Outside of the checksum."""
     _STAMP_OFFSET.pack_into(buf, pos, base_offset)
     _STAMP_EPOCH.pack_into(buf, pos + LOG_OVERHEAD, leader_epoch)
+
+
+def stamped(batch: Buffer, base_offset: int, leader_epoch: int) -> Buffer:
+    """Returns the batch with its place in it: the batch itself if it is writable, or else a copy."""
+    if not isinstance(batch, bytes):
+        view = writable(batch)
+        stamp(view, 0, base_offset, leader_epoch)
+        return view
+    place = BytesWriter()
+    write_i64_be(place, base_offset)
+    write_i32_be(place, len(batch) - LOG_OVERHEAD)
+    write_i32_be(place, leader_epoch)
+    return place.getvalue() + batch[MAGIC_AT:]
 
 
 def stamp_log_append_time(buf: memoryview | bytearray, pos: int, header: BatchHeader, timestamp_ms: int) -> None:

@@ -18,12 +18,12 @@ from uuid import UUID
 
 import construct
 
+from sprawl_protocol.buffers import SMALL_BYTES
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.field_io import (
     ALLOCATION_FACTOR,
     FREE_ALLOCATION,
     PASS_THROUGH_BYTES,
-    VIEWED_BYTES,
     bad_length,
     bad_tag,
     tag_size,
@@ -268,7 +268,7 @@ class _ParserEmitter(_Emitter):
         n = self.length(content)
         made = "str(buf[pos:end], 'utf-8', 'replace')" if isinstance(content, Text) else "buf[pos:end]"
         if isinstance(content, RecordsBlob):
-            made = f"{made}.tobytes() if {n} < {VIEWED_BYTES} else {made}"
+            made = f"{made}.tobytes() if {n} < {SMALL_BYTES} else {made}"
         self.line(f"if {n} >= 0:")
         self.line(f"    end = pos + {n}")
         self.line(f"    if end > size: bad_length({n}, size - pos)")

@@ -12,13 +12,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Final
 
+from mypy_extensions import i64, mypyc_attr
+
+from sprawl_protocol.buffers import window
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.primitives import let_other_threads_run
+from sprawl_protocol.primitives import Buffer, let_other_threads_run
 from sprawl_protocol.work_limit import WorkLimit
 
 if TYPE_CHECKING:
-    from mypy_extensions import i64
-
     from sprawl_protocol.contents_in_columns import Column
 
 LEAST_RECORD: Final = 7
@@ -36,6 +37,7 @@ _LONG_BYTES: Final = 10
 """Java's consumer reads no longer varints, also if they begin with zeros."""
 
 
+@mypyc_attr(acyclic=True)
 class Contents:
     """Facts about the records of a batch, in order."""
 
@@ -64,7 +66,7 @@ class Contents:
 
 
 def read_contents(
-    content: memoryview, count: int, *, gaps: bool = False, with_times: bool = True, limit: WorkLimit | None = None
+    content: Buffer, count: int, *, gaps: bool = False, with_times: bool = True, limit: WorkLimit | None = None
 ) -> Contents:
     """Offsets must be 0, 1, 2, ... as in what producers send, unless `gaps`: compaction leaves some.
 
@@ -82,20 +84,21 @@ def read_contents(
     return read_in_a_loop(content, count, limit, gaps=gaps, with_times=with_times)
 
 
-def _in_columns(content: memoryview, count: int, gaps: bool) -> Contents | None:
+def _in_columns(content: Buffer, count: int, gaps: bool) -> Contents | None:
     try:
         from sprawl_protocol.contents_in_columns import read_in_columns
     except ImportError:
         return None  # numpy is not installed
-    columns = read_in_columns(content, count, gaps=gaps)
+    columns = read_in_columns(memoryview(content), count, gaps=gaps)
     if columns is None:
         return None
     times, keyless, offsets = columns
     return Contents(times, int(times.min()), int(times.max()), keyless, offsets)
 
 
+@mypyc_attr(acyclic=True)
 class _VarintReader:
-    """Reads varints from a copied window of the content, because `bytes` are read much faster than a memoryview.
+    """Reads varints from a window of the content, because `bytes` are read much faster than a memoryview.
 
     Large values are skipped, and not copied. `i64` is a machine integer in the compiled build.
     Raises `IndexError` at the end of the content.
@@ -103,9 +106,9 @@ class _VarintReader:
 
     __slots__ = ("_content", "_safe_until", "_start", "_window", "at")
 
-    def __init__(self, content: memoryview) -> None:
+    def __init__(self, content: Buffer) -> None:
         self._content = content
-        self._window: bytes = (content if len(content) <= _WINDOW else content[:_WINDOW]).tobytes()
+        self._window = window(content, 0, _WINDOW)
         self._start: i64 = 0
         """Position of the window in the content."""
         self._safe_until: i64 = _WINDOW - _LONG_BYTES
@@ -139,10 +142,10 @@ class _VarintReader:
         let_other_threads_run()
         self._start = self.at
         self._safe_until = self.at + _WINDOW - _LONG_BYTES
-        self._window = self._content[self.at : self.at + _WINDOW].tobytes()
+        self._window = window(self._content, self.at, _WINDOW)
 
 
-def read_in_a_loop(content: memoryview, count: i64, limit: WorkLimit, *, gaps: bool, with_times: bool) -> Contents:
+def read_in_a_loop(content: Buffer, count: i64, limit: WorkLimit, *, gaps: bool, with_times: bool) -> Contents:
     """No field is compared with the record's end, because a field that is too long makes the fields end elsewhere."""
     limit.spend(count * _STEP_NS)
     reader = _VarintReader(content)
@@ -217,7 +220,7 @@ def _listed(column: Sequence[int] | Column) -> Sequence[int]:
     return found
 
 
-def read_varint(content: memoryview | bytes, at: int) -> tuple[int, int]:
+def read_varint(content: Buffer, at: int) -> tuple[int, int]:
     """A zigzag varint of at most 64 bits, and where it ends. Raises `ProtocolError`, `IndexError` at the end."""
     value = content[at]
     at += 1

@@ -22,14 +22,13 @@ from librt.strings import (
 )
 from mypy_extensions import mypyc_attr
 
+from sprawl_protocol.buffers import SMALL_BYTES
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.primitives import MAX_TEXT_BYTES, MAX_VARINT_BYTES, NO_ID, NULL, Buffer
 
 IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))
 
-VIEWED_BYTES: Final = 8192
-"""Parsed records of at least this length are a view into the message. Shorter ones are `bytes`."""
 PASS_THROUGH_BYTES: Final = 2048
 """Bytes fields at least this long become a buffer of their own in what `build` returns."""
 
@@ -40,7 +39,7 @@ ask a broker for the log ends of 20,000 partitions, as dashboards do."""
 
 _SHORT_WINDOW: Final = 256
 """Bytes that are copied where large records are likely to follow."""
-_LONG_WINDOW: Final = 2 * VIEWED_BYTES
+_LONG_WINDOW: Final = 2 * SMALL_BYTES
 _UUID_BYTES: Final = 16
 _LENGTH_BYTES: Final = 4
 
@@ -111,7 +110,7 @@ class FieldReader:
         self._budget = max(free_allocation, ALLOCATION_FACTOR * self._size)
         """Bytes of memory that further objects may take."""
         self._position = offset
-        self._window = bytes(buffer) if self._size <= VIEWED_BYTES else b""
+        self._window = bytes(buffer) if self._size <= SMALL_BYTES else b""
         self._window_start = 0
 
     def _take(self, size: int) -> int:
@@ -192,7 +191,7 @@ class FieldReader:
         if length == NULL:
             return None
         self._check_length(length, 1)
-        if length < VIEWED_BYTES:
+        if length < SMALL_BYTES:
             return self._bytes(length)
         start = self._position
         self._position += length
@@ -318,7 +317,7 @@ class FieldWriter:
             self._passed.append(records)
             self._cuts.append(len(self._out))
         elif length:
-            self._out.write(bytes(records))
+            self._out.write(records if isinstance(records, (bytes, bytearray)) else bytes(records))
 
     def length(self, length: int) -> None:
         """Writes the length of an array or of records."""

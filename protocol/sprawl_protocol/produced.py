@@ -1,7 +1,7 @@
 """Checks the records field of a Produce request.
 
-`read_produced` reads the header and verifies the checksum. It takes 1.2 us for any batch, plus the checksum. Errors
-have Kafka's codes (`ProduceRequest.validateRecords`, `LogValidator`).
+`read_produced` reads the header and verifies the checksum. Errors have Kafka's codes
+(`ProduceRequest.validateRecords`, `LogValidator`).
 
 `check_records` decompresses the records, and reads them in one pass. It checks that they are well-formed, match the
 header's count and obey the topic's settings, and finds their largest timestamp. Then it corrects the header. It
@@ -13,26 +13,25 @@ docs/differences.md lists the batches that Kafka judges in another way.
 from __future__ import annotations
 
 import struct
-from collections.abc import Mapping
-from typing import Final, NoReturn, Protocol
-
-from crc32c import crc32c
+from typing import Final, NoReturn
 
 from sprawl_protocol.batches import (
     CODEC_MASK,
     CONTROL,
-    CRC_FROM,
     HEADER_SIZE,
     LOG_APPEND_TIME,
     LOG_OVERHEAD,
     MAGIC,
+    MAGIC_AT,
     NO_TIMESTAMP,
     TRANSACTIONAL,
     BatchHeader,
+    check_crc,
     pack_batch,
     read_header,
     stamp_max_timestamp,
 )
+from sprawl_protocol.buffers import cut, writable
 from sprawl_protocol.compression import MAX_DECOMPRESSED, Codec, TooLargeError, compress
 from sprawl_protocol.contents import LEAST_RECORD, Contents, read_contents, read_varint
 from sprawl_protocol.errors import (
@@ -45,6 +44,7 @@ from sprawl_protocol.errors import (
 )
 from sprawl_protocol.primitives import INT64_MAX, INT64_MIN, STEPS_AT_ONCE, Buffer, let_other_threads_run
 from sprawl_protocol.produced_compression import decompress_produced
+from sprawl_protocol.topic_rules import TopicRules
 from sprawl_protocol.work_limit import WorkLimit
 
 IMPORT: Final = "sprawl.import"
@@ -53,12 +53,10 @@ IMPORT: Final = "sprawl.import"
 
 _LENGTH_AT: Final = 8
 _LENGTH: Final = struct.Struct(">i")
-_MAGIC_AT: Final = 16
-_PLAIN_ATTRIBUTES: Final = frozenset(int(codec) | flag for codec in Codec for flag in (0, TRANSACTIONAL))
 _CODEC_BY_NUMBER: Final = tuple(Codec)
 
 
-_CODECS: Final[Mapping[str, Codec | None]] = {
+_CODECS: Final[dict[str, Codec | None]] = {
     "producer": None,
     "uncompressed": Codec.NONE,
     "gzip": Codec.GZIP,
@@ -79,25 +77,6 @@ _NAMING_NS: Final = 2000
 _NO_KEY: Final = "the record has no key, and compaction (cleanup.policy) would drop it: give every record a key"
 
 
-class TopicRules(Protocol):
-    """Settings of a topic that concern its records."""
-
-    @property
-    def compacts(self) -> bool: ...
-    @property
-    def compression_type(self) -> str: ...
-    @property
-    def compression_level(self) -> int | None: ...
-    @property
-    def log_append_time(self) -> bool: ...
-    @property
-    def message_timestamp_before_max_ms(self) -> int: ...
-    @property
-    def message_timestamp_after_max_ms(self) -> int: ...
-    @property
-    def max_decompressed_message_bytes(self) -> int: ...
-
-
 def read_produced(buf: Buffer) -> BatchHeader:
     """Exactly one batch, whole and undamaged, of records that a client may send."""
     try:
@@ -110,7 +89,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
             f"{len(buf) - header.size} bytes follow the batch; a produce request holds exactly one batch for each "
             "partition",
         )
-    if crc32c(memoryview(buf)[CRC_FROM:]) != header.crc:
+    if not check_crc(buf, 0, header):
         raise ApiError(
             ErrorCode.CORRUPT_MESSAGE,
             f"the batch's checksum is not the {header.crc:#010x} it says: it was damaged on its way; send it again",
@@ -120,7 +99,7 @@ def read_produced(buf: Buffer) -> BatchHeader:
             ErrorCode.INVALID_RECORD,
             f"a batch of {header.record_count} records whose last offset delta is {header.last_offset_delta}",
         )
-    if header.attributes not in _PLAIN_ATTRIBUTES:
+    if header.attributes & ~(CODEC_MASK | TRANSACTIONAL) or header.codec_number >= len(_CODEC_BY_NUMBER):
         _refuse_attributes(header)
     if header.record_count * LEAST_RECORD > header.size - HEADER_SIZE and not header.codec_number:
         raise ApiError(
@@ -144,9 +123,9 @@ def read_produced(buf: Buffer) -> BatchHeader:
 def _refuse_header(buf: Buffer) -> NoReturn:
     """Raises the error for a header that is none. Checks in Kafka's order, because the order decides on the code."""
     size = len(buf)
-    if size <= _MAGIC_AT:
+    if size <= MAGIC_AT:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{size} bytes hold no record batch; a produce request has one")
-    magic = buf[_MAGIC_AT]
+    magic = buf[MAGIC_AT]
     announced = _LENGTH.unpack_from(buf, _LENGTH_AT)[0] + LOG_OVERHEAD
     if magic > MAGIC:
         raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"record format {magic} is not known, only {MAGIC}")
@@ -178,16 +157,16 @@ def _refuse_attributes(header: BatchHeader) -> NoReturn:
 
 
 def check_records(
-    buf: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
-) -> tuple[memoryview, BatchHeader, memoryview]:
+    buf: Buffer, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
+) -> tuple[Buffer, BatchHeader, Buffer]:
     """Returns the batch as it is to be stored, its header, and its decompressed records.
 
     The batch is `buf` itself, with a corrected header, or another one. Raises `ApiError`, `TooMuchWorkError`.
     """
-    content, is_portable = buf[HEADER_SIZE:], True
+    content, is_portable = cut(buf, HEADER_SIZE, header.size), True
     try:
         if header.codec_number:
-            content, is_portable = _decompress(content, header, rules, limit)
+            content, is_portable = _decompress(memoryview(content), header, rules, limit)
         found = read_contents(content, header.record_count, with_times=False, limit=limit)
     except ProtocolError as error:
         raise ApiError(ErrorCode.INVALID_RECORD, f"the batch's content is not valid: {error}") from None
@@ -200,11 +179,12 @@ def check_records(
         limit.spend(len(content) * _COMPRESS_NS)
         buf, header = _with_codec(header.compression if codec is None else codec, content, header, rules, newest)
     elif newest != header.max_timestamp:
+        buf = writable(buf)
         stamp_max_timestamp(buf, 0, header, newest)
     return buf, header, content
 
 
-def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit: WorkLimit) -> tuple[memoryview, bool]:
+def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit: WorkLimit) -> tuple[Buffer, bool]:
     """Returns as `decompress_produced`. Raises `ApiError`, `ProtocolError`, `TooMuchWorkError`."""
     codec, byte_ns = _CODEC_BY_NUMBER[header.codec_number], _DECOMPRESS_NS[header.codec_number]
     limit.spend(len(data) * byte_ns)
@@ -220,10 +200,10 @@ def _decompress(data: memoryview, header: BatchHeader, rules: TopicRules, limit:
             raise _too_large_record("a record", rules) from None
         raise ApiError(ErrorCode.MESSAGE_TOO_LARGE, f"{error}: send smaller batches") from None
     limit.spend(min(len(content) * byte_ns, limit.left))
-    return memoryview(content), is_portable
+    return content, is_portable
 
 
-def _check_record_sizes(content: memoryview, count: int, rules: TopicRules) -> None:
+def _check_record_sizes(content: Buffer, count: int, rules: TopicRules) -> None:
     """Limits each record of a compressed batch, as Kafka does. `content` is well-formed. Raises `ApiError`."""
     at = 0
     for index in range(count):
@@ -244,7 +224,7 @@ def _too_large_record(record: str, rules: TopicRules) -> ApiError:
 
 
 def _check_contents(
-    found: Contents, content: memoryview, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
+    found: Contents, content: Buffer, header: BatchHeader, rules: TopicRules, now_ms: int, limit: WorkLimit
 ) -> int:
     """Returns the largest timestamp; -1 if no record has one. Raises `ApiError`, `TooMuchWorkError`."""
     base = header.base_timestamp
@@ -305,7 +285,7 @@ def _refuse_times(found: Contents, base: int, rules: TopicRules, now_ms: int, ke
 
 
 def _with_codec(
-    codec: Codec, content: memoryview, header: BatchHeader, rules: TopicRules, newest: int
+    codec: Codec, content: Buffer, header: BatchHeader, rules: TopicRules, newest: int
 ) -> tuple[memoryview, BatchHeader]:
     """The same records with the same producer id, epoch and sequence, compressed as the topic wants them."""
     packed = pack_batch(

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from typing import Final
 
+from mypy_extensions import mypyc_attr
+
 from sprawl_protocol.errors import TooMuchWorkError
 
 _ENDLESS: Final = 1 << 60
 
 
+@mypyc_attr(acyclic=True)
 class WorkLimit:
     __slots__ = ("left",)
 

@@ -10,11 +10,12 @@ from __future__ import annotations
 import difflib
 import logging
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
-from enum import Enum
+from dataclasses import dataclass, fields, replace
 from functools import cached_property
 from typing import Any, Final
 
+from sprawl.config.append_rules import AppendRules
+from sprawl.config.append_rules import Durability as Durability
 from sprawl.config.definitions import (
     BOOLEAN,
     DOUBLE,
@@ -53,19 +54,6 @@ WAIT_GROUPS: Final = "sprawl.retention.wait.groups"
 FOREVER: Final = 2**63 - 1
 _DISKLESS_SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Largest segment of a diskless topic. A new leader reads as many bytes of each partition."""
-
-
-class Durability(Enum):
-    """Conditions under which an offset of a replica counts towards the high watermark."""
-
-    FSYNC = "fsync"
-    """The record is on stable storage."""
-    DISK = "disk"
-    """The record is written to the page cache, as in Kafka."""
-    MEMORY = "memory"
-    """The record has arrived."""
-    STORE = "store"
-    """The record is in the object store. Only logs of diskless topics have this one."""
 
 
 SET_BY_USERS: Final = one_of(*(each.value for each in (Durability.FSYNC, Durability.DISK, Durability.MEMORY)))
@@ -472,6 +460,10 @@ class TopicConfig(_Derives):
                 return self.compression_zstd_level
             case _:
                 return None
+
+    @cached_property
+    def append_rules(self) -> AppendRules:
+        return AppendRules(**{rule.name: getattr(self, rule.name) for rule in fields(AppendRules)})
 
     @classmethod
     def of(cls, overrides: Mapping[str, str], broker: TopicDefaults | None = None) -> TopicConfig:

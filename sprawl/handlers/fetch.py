@@ -138,6 +138,7 @@ class ConsumerFetch(PendingFetch):
         super().__init__(node, context, request, session)
         self.with_aborted = request.isolation_level == READ_COMMITTED
         self._nearest = nearest
+        self._is_client = context.principal.kind != NODE
         self._rights_version = node.authorizer.version
         self._agree_on_terms()
 
@@ -222,7 +223,7 @@ class ConsumerFetch(PendingFetch):
 
     def count_read(self, partition: Partition, size: int, *, is_first: bool) -> None:
         """Leaves the nodes' own reads out of the partition's traffic, so that a query makes no hotspot."""
-        if self.context.principal.kind != NODE:
+        if self._is_client:
             partition.bytes_out += size
             partition.reads += is_first
             if partition.tally is not None:

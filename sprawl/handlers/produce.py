@@ -42,6 +42,7 @@ from sprawl.security.access import CLUSTER, AllowAll, Authorizer, Operation, top
 from sprawl.wire.dispatch import Outcome, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.batches import LOG_APPEND_TIME, TRANSACTIONAL
+from sprawl_protocol.buffers import writable
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import (
@@ -49,6 +50,7 @@ from sprawl_protocol.messages import (
     ProduceRequest,
     TopicProduceData,
 )
+from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.produced import IMPORT
 from sprawl_protocol.records import BatchHeader, headers
 
@@ -84,6 +86,18 @@ class _Producer:
     """Requests that could not be appended at once; None if there never was one."""
 
 
+class _AppendTerms:
+    """The facts that all batches of a request share."""
+
+    __slots__ = ("acks", "heard_ms", "timeout_ms", "transactional_id")
+
+    def __init__(self, request: ProduceRequest, heard_ms: int) -> None:
+        self.acks = request.acks
+        self.timeout_ms = request.timeout_ms
+        self.transactional_id = request.transactional_id
+        self.heard_ms = heard_ms
+
+
 def _producer_of(connection: RequestContext) -> _Producer:
     producer = connection.producer
     if not isinstance(producer, _Producer):
@@ -112,6 +126,7 @@ class ProduceHandlers(ApiHandlers):
         read_scheduler: ReadScheduler | None = None,
         in_thread: InThread = without_thread,
         *,
+        expiry_ms: Callable[[], int] | None = None,
         guard: TransactionGuard | None,
         settings_of: TopicSettings,
         check_schemas: CheckSchemas,
@@ -121,12 +136,15 @@ class ProduceHandlers(ApiHandlers):
     ) -> None:
         """`hints` adds new leaders to responses. `read_scheduler` learns of waiting producers. `in_thread` runs long
         functions. `guard` asks transaction coordinators. `pass_on` gets the batches for mirrors. `traffic` counts what
-        clients send. `settings_of` finds the targets of delay topics."""
+        clients send. `settings_of` finds the targets of delay topics. `expiry_ms` dates producers, and spares `now_ms`
+        while the clock is not in doubt."""
         self._settings_of = settings_of
         self._router = router
+        self._open_partitions = router.open_partitions
         self._authorizer = authorizer
         self._checks_access = not isinstance(authorizer, AllowAll)
         self._now_ms = now_ms
+        self._expiry_ms = expiry_ms or now_ms
         self._hints = hints
         self._request_timeouts = RequestTimeouts()
         self._read_scheduler = read_scheduler or ReadScheduler()
@@ -148,7 +166,7 @@ class ProduceHandlers(ApiHandlers):
         connection = context.connection or context
         producer = _producer_of(connection)
         answer = ProduceAnswer(context, request, self._request_timeouts, self._read_scheduler, self._hints)
-        appending = self._append_all(context, request, producer.checks, answer, asyncio.get_running_loop().time())
+        appending = self._append_all(context, request, producer.checks, answer, self._request_timeouts.now())
         queue, step = producer.queue, None
         if queue is None or not queue.busy:
             producer.checks.begin_turn()
@@ -185,39 +203,42 @@ class ProduceHandlers(ApiHandlers):
         began: float,
     ) -> Generator[Step, Any, None]:
         """Yields work for a thread, and what it must wait for. `began` is the request's arrival."""
-        version, now_ms = context.api_version, self._now_ms()
-        is_import = request.transactional_id == IMPORT
+        version = context.api_version
+        heard_ms = self._expiry_ms()
+        now_ms = heard_ms or self._now_ms()
+        terms = _AppendTerms(request, heard_ms)
+        is_import = terms.transactional_id == IMPORT
         batches = records = size = 0
         for topic_data in request.topic_data:
             is_allowed = False
+            local = self._open_partitions.of_topic(topic_data.name, topic_data.topic_id)
             for data in topic_data.partition_data:
                 batches += 1
                 if batches % TURN == 0 or checks.is_turn_over:
                     checks.begin_turn()
                     yield Wait(partial(sleep, 0))
                 try:
-                    is_allowed = is_allowed or self._check_topic(context, request, topic_data)
-                    opening: Wait | None = None
-                    try:
-                        partition = self._router.find(topic_data.name, topic_data.topic_id, data.index)
-                    except NotYetServed as refusal:
-                        opening = self._until_open(request, topic_data, data.index, began, refusal)
-                    if opening is not None:
-                        partition = yield opening
-                        is_allowed = is_allowed or self._check_topic(context, request, topic_data)
+                    known = local.get(data.index)
+                    if known is not None and known.leading:
+                        partition = known
+                    else:
+                        partition = yield from self._find(context, terms, topic_data, data.index, began)
+                    if not is_allowed:
+                        self._check_topic(context, terms, partition.topic)
+                        is_allowed = True
                     if is_import:
                         imported = check_import(data.records, partition)
                         appended = partition.append_imported(*((yield imported) if callable(imported) else imported))
                     else:
                         checked = check_produce(data.records, partition, version, now_ms, checks, self._settings_of)
-                        batch, header = (yield checked) if callable(checked) else checked
-                        if partition.log.config.may_validate_schemas and (
-                            rest := self._check_schemas(context, partition, batch, header)
+                        batch, header = checked if isinstance(checked, tuple) else (yield checked)
+                        if partition.log.rules.may_validate_schemas and (
+                            rest := self._check_schemas(context, partition, memoryview(batch), header)
                         ):
                             yield Wait(rest)
                         records += header.record_count
                         size += header.size
-                        appended = self._append(context, request, partition, batch, header)
+                        appended = self._append(context, terms, partition, batch, header)
                         if partition.tally is not None:
                             partition.tally.add(context, header.size, writes=True)
                 except ApiError as error:
@@ -233,51 +254,56 @@ class ProduceHandlers(ApiHandlers):
         self._traffic.produced(context, batches, records, size)
         self._read_scheduler.produced(size)
 
-    def _check_topic(self, context: RequestContext, request: ProduceRequest, topic_data: TopicProduceData) -> bool:
-        """Raises `ApiError` if the client may not write to the topic. Returns False if its name is not known yet."""
-        if not -1 <= request.acks <= 1:
-            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {request.acks}")
-        name = topic_data.name or self._router.topic_name("", topic_data.topic_id)
+    def _check_topic(self, context: RequestContext, terms: _AppendTerms, name: str) -> None:
+        """Raises `ApiError` if the client may not write to the topic. `name` is empty for an unknown id."""
+        if not -1 <= terms.acks <= 1:
+            raise ApiError(ErrorCode.INVALID_REQUIRED_ACKS, f"acks must be 0, 1 or -1 (all), not {terms.acks}")
         if self._checks_access and name and not self._authorizer.authorize(context, Operation.WRITE, topic(name)):
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"{context.principal} may not write to {name}")
         if name in INTERNAL_TOPICS and context.peer is None:
             check_client_may_write(name)
-        if request.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
+        if terms.transactional_id == IMPORT and not self._authorizer.authorize(context, Operation.ALTER, CLUSTER):
             raise ApiError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, f"{context.principal} may not import records")
-        return bool(name)
 
-    def _until_open(
-        self, request: ProduceRequest, topic_data: TopicProduceData, index: int, began: float, refusal: NotYetServed
-    ) -> Wait:
-        """Returns the wait for a partition that this node is about to lead, or raises the `refusal`."""
-        if request.transactional_id not in (None, IMPORT):
-            raise refusal  # the coordinator was not asked about this partition; such producers always retry
-        seconds = request.timeout_ms / 2000
-        return Wait(partial(self._router.find_once_open, topic_data.name, topic_data.topic_id, index, began, seconds))
+    def _find(
+        self, context: RequestContext, terms: _AppendTerms, topic_data: TopicProduceData, index: int, began: float
+    ) -> Generator[Step, Any, Partition]:
+        """Waits for a partition that this node is about to lead. Raises `ApiError`, first for missing rights."""
+        name, topic_id = topic_data.name, topic_data.topic_id
+        self._check_topic(context, terms, self._router.topic_name(name, topic_id))
+        try:
+            return self._router.find(name, topic_id, index)
+        except NotYetServed:
+            if terms.transactional_id not in (None, IMPORT):
+                raise  # the coordinator was not asked about this partition; such producers always retry
+        seconds = terms.timeout_ms / 2000
+        partition: Partition = yield Wait(partial(self._router.find_once_open, name, topic_id, index, began, seconds))
+        return partition
 
     def _append(
         self,
         context: RequestContext,
-        request: ProduceRequest,
+        terms: _AppendTerms,
         partition: Partition,
-        batch: memoryview,
+        batch: Buffer,
         header: BatchHeader,
     ) -> Appended:
         """Appends a checked batch, or passes it on to another cluster. Raises `ApiError`."""
-        if header.attributes & TRANSACTIONAL and request.transactional_id is None:
+        if header.attributes & TRANSACTIONAL and terms.transactional_id is None:
             raise ApiError(
                 ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
                 f"{partition}: a transactional batch in a request without a transactional id",
             )
         if partition.replica.accepting is None:
-            append = partial(self._append_here, partition, batch, header, request.acks)
-            return self._pass_on(partition, batch, header, append, request.timeout_ms / 1000, context) or append()
-        return self._append_here(partition, batch, header, request.acks)
+            batch = writable(batch)
+            append = partial(self._append_here, partition, batch, header, terms)
+            return self._pass_on(partition, batch, header, append, terms.timeout_ms / 1000, context) or append()
+        return self._append_here(partition, batch, header, terms)
 
-    def _append_here(self, partition: Partition, batch: memoryview, header: BatchHeader, acks: int) -> Appended:
+    def _append_here(self, partition: Partition, batch: Buffer, header: BatchHeader, terms: _AppendTerms) -> Appended:
         """Raises `ApiError`."""
         try:
-            return partition.append(batch, header, all_replicas=acks == _ACKS_ALL)
+            return partition.append(batch, header, all_replicas=terms.acks == _ACKS_ALL, heard_ms=terms.heard_ms)
         except ApiError as refusal:
             if refusal.code in _OF_LEADER and not partition.replica.surely_leads:
                 raise ApiError(

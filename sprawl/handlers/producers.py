@@ -139,8 +139,8 @@ async def _described(producers: ProducerStates, expired_before_ms: int) -> list[
         ProducerState(
             producer_id=producer_id,
             producer_epoch=producer.epoch,
-            last_sequence=producer.batches[-1].last_sequence if producer.batches else -1,
-            last_timestamp=producer.batches[-1].timestamp if producer.batches else -1,
+            last_sequence=-1 if (last := producer.last_batch) is None else last.last_sequence,
+            last_timestamp=-1 if last is None else last.timestamp,
             coordinator_epoch=producer.coordinator_epoch,
             current_txn_start_offset=producer.transaction_start,
         )

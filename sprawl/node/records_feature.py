@@ -223,6 +223,7 @@ class RecordsFeature(NodeFeature):
             self._metadata.leader_hints,
             self.read_scheduler,
             runtime.in_thread,
+            expiry_ms=runtime.clock.expiry_ms,
             guard=guard,
             pass_on=pass_on,
             traffic=node.producer_traffic,

@@ -1,6 +1,6 @@
 """Validates records between receipt and log.
 
-Takes the records field of a Produce request and its partition. Returns a writable batch and its header, ready for
+Takes the records field of a Produce request and its partition. Returns a batch and its header, ready for
 their offsets. Raises `ApiError` with Kafka's code for each error.
 
 Each record of each batch is read. If that would block the event loop, the check returns this part as a function, which
@@ -17,6 +17,7 @@ from sprawl.config.topics import TopicConfig
 from sprawl.partitions.delayed_records import check_delays, check_deliverable
 from sprawl.partitions.partition import Partition
 from sprawl_protocol.batches import CODEC_MASK, CONTROL, TRANSACTIONAL
+from sprawl_protocol.buffers import writable
 from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError, TooMuchWorkError
 from sprawl_protocol.primitives import Buffer
@@ -24,7 +25,7 @@ from sprawl_protocol.produced import check_records, read_produced
 from sprawl_protocol.records import BatchHeader, check_crc, headers, newest_timestamp, stamp_max_timestamp
 from sprawl_protocol.work_limit import WorkLimit
 
-Checked = tuple[memoryview, BatchHeader]
+Checked = tuple[Buffer, BatchHeader]
 Imported = tuple[memoryview, list[tuple[int, BatchHeader]]]
 TopicSettings = Callable[[str], TopicConfig | None]
 """Returns the settings of a topic; None if it does not exist."""
@@ -69,10 +70,9 @@ def check_produce(
     """Returns the batch, or the rest of the check for a thread. `checks` are those of the producer's connection."""
     if not records:
         raise ApiError(ErrorCode.INVALID_RECORD, f"{partition}: the request holds no records for this partition")
-    config = partition.log.config
-    batch = memoryview(records)
-    header = read_produced(batch)
-    if header.size > config.max_batch_bytes:
+    rules = partition.log.rules
+    header = read_produced(records)
+    if header.size > rules.max_batch_bytes:
         _refuse_as_large(header, partition)
     codec = header.attributes & CODEC_MASK
     if produce_version < _ZSTD_SINCE_PRODUCE and codec == Codec.ZSTD:
@@ -80,14 +80,12 @@ def check_produce(
             ErrorCode.UNSUPPORTED_COMPRESSION_TYPE,
             f"zstd needs Produce version {_ZSTD_SINCE_PRODUCE} or newer, this is version {produce_version} (KIP-110)",
         )
-    if batch.readonly:
-        batch = memoryview(bytearray(batch))
-    target = settings_of(config.sprawl_deliver_to) if config.sprawl_deliver_to else None
+    target = settings_of(rules.sprawl_deliver_to) if rules.sprawl_deliver_to else None
     limit = WorkLimit(_BATCH_NS)
     try:
-        checked = _check_records(batch, header, partition, now_ms, target, limit)
+        checked = _check_records(records, header, partition, now_ms, target, limit)
     except TooMuchWorkError:
-        return partial(_check_records, batch, header, partition, now_ms, target, WorkLimit())
+        return partial(_check_records, records, header, partition, now_ms, target, WorkLimit())
     except ApiError:
         checks.spent_ns += _BATCH_NS  # damaged data do not tell how much was decompressed
         raise
@@ -96,7 +94,7 @@ def check_produce(
 
 
 def _check_records(
-    batch: memoryview,
+    batch: Buffer,
     header: BatchHeader,
     partition: Partition,
     now_ms: int,
@@ -107,11 +105,11 @@ def _check_records(
 
     Raises `ApiError`, `TooMuchWorkError`.
     """
-    config = partition.log.config
-    stored, stored_header, content = check_records(batch, header, config, now_ms, limit)
-    if stored_header.size > config.max_batch_bytes:
+    rules = partition.log.rules
+    stored, stored_header, content = check_records(batch, header, rules, now_ms, limit)
+    if stored_header.size > rules.max_batch_bytes:
         _refuse_as_large(stored_header, partition)
-    if config.sprawl_deliver_to:
+    if rules.sprawl_deliver_to:
         if len(content) > max(_DELAYED_BYTES, header.size):
             raise ApiError(
                 ErrorCode.MESSAGE_TOO_LARGE,
@@ -119,9 +117,9 @@ def _check_records(
                 "send smaller batches",
             )
         limit.spend(len(content) * _DELAYED_BYTE_NS + header.record_count * _DELAYED_RECORD_NS)
-        check_delays(content, header, config)
+        check_delays(memoryview(content), header, partition.config)
         if target is not None:
-            check_deliverable(content, stored_header, config.sprawl_deliver_to, target)
+            check_deliverable(memoryview(content), stored_header, rules.sprawl_deliver_to, target)
     return stored, stored_header
 
 
@@ -174,8 +172,7 @@ def check_import(records: Buffer | None, partition: Partition) -> Imported | Cal
         if not check_crc(records, position, header):
             raise ApiError(ErrorCode.CORRUPT_MESSAGE, f"{place} has a wrong checksum")
         due = header.next_offset
-    view = memoryview(records)
-    view = memoryview(bytearray(view)) if view.readonly else view
+    view = writable(records)
     if any(header.max_timestamp < header.base_timestamp for _, header in batches):
         return partial(_correct_times, view, batches)
     return view, batches

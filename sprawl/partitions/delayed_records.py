@@ -209,7 +209,7 @@ def _fits(record: bytes, codec: Codec, target: TopicConfig) -> bool:
     )
     if len(batch) > target.max_batch_bytes:
         return False
-    stored, _, _ = check_records(memoryview(batch), read_header(batch), target, 0, WorkLimit())
+    stored, _, _ = check_records(memoryview(batch), read_header(batch), target.append_rules, 0, WorkLimit())
     return len(stored) <= target.max_batch_bytes
 
 

@@ -21,9 +21,7 @@ from __future__ import annotations
 import random
 from collections import OrderedDict
 from collections.abc import Callable
-from itertools import groupby
 from math import inf
-from operator import attrgetter
 from typing import Any, Final
 from uuid import UUID
 
@@ -31,6 +29,7 @@ from sprawl.contract.client_facts import ClientName
 from sprawl.partitions.insync import FollowerState, LatestFetch
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.topic_traffic import TopicTraffic
+from sprawl.partitions.watchers import Watcher
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     FetchableTopicResponse,
@@ -49,7 +48,6 @@ UNTOLD: Final = -1
 UNCHECKED: Final = object()
 _MOST_RESTARTS: Final = 32
 _LARGEST: Final = 2**31 - 1
-_TOPIC_OF: Final = attrgetter("topic")
 
 
 class SessionTopic:
@@ -72,7 +70,7 @@ class FetchRestarts:
         self.at = -inf
 
 
-class Wanted:
+class Wanted(Watcher):
     """One partition that a client wants to read, and what the client was last told of it."""
 
     def __init__(self, session: FetchSession, topic: SessionTopic, place: FetchPartition) -> None:
@@ -209,8 +207,9 @@ class FetchSession:
         for wanted in sent_until:  # the client has not taken these records
             due[wanted] = False
         if is_full:
-            for wanted in before.keys() - named.keys():
-                self._drop(wanted)
+            for wanted in before:
+                if wanted not in named:
+                    self._drop(wanted)
             if due:
                 self.due = {wanted: False for wanted in named if wanted in due}
 
@@ -252,7 +251,8 @@ class FetchSession:
 
     def take_due(self) -> list[Wanted]:
         """Begins a look: returns the partitions that are due, the first one last. Changes make them due again."""
-        due = [*reversed(self.due)]
+        due = list(self.due.keys())
+        due.reverse()
         self.due = {}
         self.has_news = False
         self.resume = None
@@ -277,13 +277,14 @@ class FetchSession:
     def respond(self, rows: dict[Wanted, PartitionData], *, is_full: bool) -> FetchResponse:
         """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
         topics: list[FetchableTopicResponse] = []
-        for _, alike in groupby(self.partitions if is_full else rows, _TOPIC_OF):
-            partitions: list[PartitionData] = []
-            for wanted in alike:
-                partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row())
-            topic = wanted.topic
-            topic.traffic.fetches += len(partitions)
-            topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+        topic: SessionTopic | None = None
+        for wanted in list(self.partitions.keys()) if is_full else list(rows.keys()):
+            if wanted.topic is not topic:
+                topic = wanted.topic
+                partitions: list[PartitionData] = []
+                topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+            partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row())
+            wanted.topic.traffic.fetches += 1
         self.is_answering = False
         self.resume = None
         if not self.is_kept:

@@ -5,7 +5,7 @@ answer to a fetch names the epoch that diverged). A partition is fetched from an
 durable here: the leader counts on that. One partition's trouble does not hold up the others.
 
 A fetch costs nothing for partitions in which nothing has changed since the last one. Fetched records and new roles are
-changes, and the log reports its own (`LogEvents.changed`).
+changes, and the log reports its own (`LogOwner.log_changed`).
 """
 
 from __future__ import annotations

@@ -24,11 +24,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from math import inf
+from typing import Final
 
-NOT_FETCHED = -1
-NO_ROOM = -1
+NOT_FETCHED: Final = -1
+NO_ROOM: Final = -1
 """The broker epoch in the fetches of a follower whose disk is full. The controller takes no such broker into an ISR."""
-JOIN_SECONDS = 0.5
+JOIN_SECONDS: Final = 0.5
 """Longest time since the last fetch of a follower that is about to join."""
 
 

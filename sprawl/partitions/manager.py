@@ -22,6 +22,7 @@ from sprawl.metadata.growth_minimum import changed_minima
 from sprawl.metadata.image import ConfigKind, MetadataImage, PartitionImage, TopicIdPartition, TopicImage
 from sprawl.metadata.own_settings import OwnTopicSettings, topic_settings
 from sprawl.partitions.fetcher import ReplicaFetchers
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.replica import Replica, ReplicaEvents
 from sprawl.partitions.unified_log import RemoteLog
@@ -99,9 +100,7 @@ class PartitionManager:
         self._diskless = diskless
         self._unconfirmed: dict[Replica, None] = {}
         """Partitions with requests that wait until this node surely leads."""
-        self._by_name: dict[tuple[str, int], Partition] = {}
-        self._by_id: dict[tuple[int, int], Partition] = {}
-        """By the number of the topic's id, because Python code hashes and compares a `UUID`, for each batch."""
+        self.open_partitions = OpenPartitions()
         self._unopenable: dict[tuple[UUID, int], ApiError] = {}
         self._awaited: dict[TopicIdPartition, asyncio.Future[None]] = {}
         """Partitions with requests that wait until this node leads them."""
@@ -118,10 +117,10 @@ class PartitionManager:
     # -- finding --------------------------------------------------------------------------------------------
 
     def find(self, topic: str, index: int) -> Partition | None:
-        return self._by_name.get((topic, index))
+        return self.open_partitions.find(topic, index)
 
     def find_by_id(self, topic_id: UUID, index: int) -> Partition | None:
-        return self._by_id.get((topic_id.int, index))
+        return self.open_partitions.all.get((topic_id.int, index))
 
     def was_deleted(self, topic: str | UUID) -> bool:
         """Returns whether a topic with this name or id was deleted recently."""
@@ -150,20 +149,17 @@ class PartitionManager:
         return found
 
     def __iter__(self) -> Iterator[Partition]:
-        return iter(list(self._by_id.values()))
+        return iter(list(self.open_partitions.all.values()))
 
     def __len__(self) -> int:
-        return len(self._by_id)
+        return len(self.open_partitions.all)
 
     def opened(self, partition: Partition) -> None:
         """Requests find the partition from now on."""
-        self._by_id[partition.topic_id.int, partition.index] = partition
-        self._by_name[partition.topic, partition.index] = partition
+        self.open_partitions.add(partition)
 
     def closed(self, partition: Partition) -> None:
-        self._by_id.pop((partition.topic_id.int, partition.index), None)
-        if self._by_name.get((partition.topic, partition.index)) is partition:
-            del self._by_name[partition.topic, partition.index]
+        self.open_partitions.remove(partition)
 
     def high_watermark_of(self, log: Log) -> int:
         """Returns the high watermark of the log's partition; 0 if there is none yet."""
@@ -279,8 +275,7 @@ class PartitionManager:
         reason = ApiError(ErrorCode.NOT_LEADER_OR_FOLLOWER, "this node is shutting down")
         for partition in self:
             partition.close(reason)
-        self._by_id.clear()
-        self._by_name.clear()
+        self.open_partitions.clear()
         if self._fetchers is not None:
             await self._fetchers.stop()
 

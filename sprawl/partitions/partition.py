@@ -8,7 +8,7 @@ is committed.
 
 from __future__ import annotations
 
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from sprawl.config.topics import TopicConfig
 from sprawl.metadata.image import PartitionImage
@@ -24,10 +24,11 @@ from sprawl.storage.producer_state import Batch, Producer
 from sprawl.storage.reading import LogPart, LogRead
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader, headers, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
 
-READ_COMMITTED = 1
+READ_COMMITTED: Final = 1
 
 
 class Partition:
@@ -113,8 +114,10 @@ class Partition:
 
     # -- appending ------------------------------------------------------------------------------------------
 
-    def append(self, batch: memoryview, header: BatchHeader, *, all_replicas: bool) -> Appended:
-        """Appends a validated batch.
+    def append(
+        self, batch: Buffer, header: BatchHeader, *, all_replicas: bool, heard_ms: int | None = None
+    ) -> Appended:
+        """Appends a validated batch. `heard_ms`: see `Log.append_batch`.
 
         Returns at once; the result is settled once the high watermark has passed the last record, or, unless
         `all_replicas`, once it is durable here and this node surely leads. A batch that this producer sent before is
@@ -127,8 +130,8 @@ class Partition:
             self._refuse(header)
         if header.producer_id >= 0 and (duplicate := self._earlier(header)) is not None:
             return self._repeated(duplicate, all_replicas=all_replicas)
-        now_ms = self._clock.agreed_ms() if log.config.log_append_time else -1
-        log.append_batch(batch, header, replica.leader_epoch, now_ms)
+        now_ms = self._clock.agreed_ms() if log.rules.log_append_time else -1
+        log.append_batch(batch, header, replica.leader_epoch, now_ms, heard_ms)
         if self.rejected.refused:
             self.rejected.taken(header)
         if header.attributes & TRANSACTIONAL:
@@ -164,8 +167,8 @@ class Partition:
         producers = self.log.producers
         try:
             earlier = producers.check(header)
-            if header.producer_id in producers:
-                self._remember_inherited(header.producer_id, producers[header.producer_id])
+            if (producer := producers.get(header.producer_id)) is not None:
+                self._remember_inherited(header.producer_id, producer)
             elif header.base_sequence or self.rejected.refused:
                 self._refuse_unless_first(header)
             if earlier is None and header.attributes & TRANSACTIONAL:
@@ -184,8 +187,8 @@ class Partition:
             raise
 
     def _remember_inherited(self, producer_id: int, producer: Producer) -> None:
-        if producer.batches and producer.batches[-1].last_offset < self._led_from:
-            self._inherited[producer_id] = producer
+        if 0 <= producer.last_offset < self._led_from:
+            self._inherited[producer_id] = producer.sealed()
 
     def _inherited_batch(self, header: BatchHeader) -> Batch | None:
         """Finds a batch among the last five that the former leader stored, also if more have followed here.
@@ -231,8 +234,8 @@ class Partition:
         topic was deleted."""
         if not self.log.producers.in_transaction(header.producer_id, header.producer_epoch):
             return False
-        batches = self.log.producers[header.producer_id].batches
-        return not batches or batches[-1].last_offset >= self._led_from
+        producer = self.log.producers[header.producer_id]
+        return not producer.batch_count or producer.last_offset >= self._led_from
 
     def append_marker(
         self, producer_id: int, producer_epoch: int, coordinator_epoch: int, *, commit: bool, transaction_version: int

@@ -13,7 +13,7 @@ The rules:
 - Other answers from this leader's state need a proof of the leadership (`leader_proof.py`). A leader that can get no
   proof for long is in doubt: it refuses clients, so that they look for its successor.
 - The log defines "durable" for its replica (`sprawl.durability`).
-- Nothing waits for a timer. The log wakes producers and fetches through `_log_advanced`.
+- Nothing waits for a timer. The log wakes producers and fetches through `log_advanced`.
 
 `partition.py` has a replica and serves clients from its log.
 """
@@ -34,7 +34,7 @@ from sprawl.partitions.unified_log import Beginning
 from sprawl.partitions.waiting import Commit, WaitingRoom
 from sprawl.partitions.watchers import Watchers
 from sprawl.runtime import Clock
-from sprawl.storage.log import Log, LogEvents
+from sprawl.storage.log import Log, LogOwner
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 NO_LEADER: Final = -1
@@ -51,10 +51,10 @@ class ReplicaEvents:
     damaged: Callable[[], None] = lambda: None
     """A read found damage in a log."""
     log_changed: Callable[[Replica], None] = lambda _: None
-    """The log changed in a way that leaders and followers tell each other (`LogEvents.changed`)."""
+    """The log changed in a way that leaders and followers tell each other (`LogOwner.log_changed`)."""
 
 
-class Replica:
+class Replica(LogOwner):
     """Neither leads nor follows until the `PartitionManager` gives it a role."""
 
     def __init__(
@@ -113,9 +113,7 @@ class Replica:
         self._announced_end = log.servable_offset
         """End of the records that followers could read when fetches last heard of new ones."""
         log.transactions_replicated(self.high_watermark)
-        log.events = LogEvents(
-            self._log_advanced, self._log_written, self._log_rejected, self._log_damaged, self._log_changed
-        )
+        log.owner = self
 
     def __str__(self) -> str:
         return str(self.log)
@@ -196,7 +194,7 @@ class Replica:
         self._closed = reason
         self.insync = None
         self._accept()
-        self.log.events = LogEvents()
+        self.log.owner = LogOwner()
         self.waiting.refuse(reason)
         self.waiting.look_again()
         self.watchers.changed()
@@ -287,7 +285,7 @@ class Replica:
 
         This saves a lone producer a turn of the event loop, which is a third of its CPU time."""
         waiting = self.waiting
-        if self.log.config.durability is Durability.DISK and len(waiting.commits) + len(waiting.writes) == 1:
+        if self.log.flusher.durability is Durability.DISK and len(waiting.commits) + len(waiting.writes) == 1:
             self.log.write_pending()
 
     def acknowledge_writes(self) -> None:
@@ -545,7 +543,7 @@ class Replica:
         if self.waiting.writes:
             self.acknowledge_writes()
 
-    def _log_advanced(self) -> None:
+    def log_advanced(self) -> None:
         """The log's durable offset moved, or the log failed."""
         log, waiting = self.log, self.waiting
         if log.failed is not None:
@@ -558,25 +556,25 @@ class Replica:
         if waiting.writes:
             self.acknowledge_writes()
         if not self.alone and log.servable_offset != self._announced_end:
-            self._log_written()
+            self.log_written()
 
-    def _log_written(self) -> None:
+    def log_written(self) -> None:
         """Followers may have the records, which need not be durable here yet."""
         if not self.alone:
             self._announced_end = self.log.servable_offset
             self.watchers.appended()
 
-    def _log_rejected(self, first_offset: int, reason: ApiError) -> None:
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
         """Refuses waiting producers, because the log took back all records from `first_offset` on."""
         self.waiting.rejected(first_offset, reason)
         if self.insync is not None:
             self._events.isr_due(self)
 
-    def _log_damaged(self) -> None:
-        self._log_changed()
+    def log_damaged(self) -> None:
+        self.log_changed()
         self._events.damaged()
 
-    def _log_changed(self) -> None:
+    def log_changed(self) -> None:
         self._announced_end = self.log.servable_offset
         self.watchers.changed()
         self._events.log_changed(self)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from collections import deque
 from collections.abc import Callable
 
 from sprawl.storage.round import Round
@@ -96,11 +95,11 @@ class WaitingRoom:
 
     def __init__(self, node_round: Round) -> None:
         self._round = node_round
-        self.commits: deque[Commit] = deque()
+        self.commits: list[Commit] = []
         """Commits that wait for the high watermark. Empty if there are none."""
-        self.writes: deque[Commit] = deque()
+        self.writes: list[Commit] = []
         """Commits of producers that wait for this replica only (acks=1). Empty if there are none."""
-        self.durables: deque[tuple[int, asyncio.Future[None]]] = deque()
+        self.durables: list[tuple[int, asyncio.Future[None]]] = []
         """Requests that wait until an offset is durable here. Empty if there are none."""
         self._established: list[asyncio.Future[None]] = []
         self.deletions: list[tuple[int, asyncio.Future[None]]] = []
@@ -141,9 +140,7 @@ class WaitingRoom:
     # -- answering --------------------------------------------------------------------------------------------
 
     def committed(self, high_watermark: int, *, established: bool) -> None:
-        commits = self.commits
-        while commits and commits[0].last_offset < high_watermark:
-            commits.popleft().settle(None, self._round)
+        self.commits = self._settle_below(self.commits, high_watermark)
         if established and self._established:
             waiting, self._established = self._established, []
             for each in waiting:
@@ -156,13 +153,19 @@ class WaitingRoom:
 
     def durable(self, durable_offset: int) -> None:
         while self.durables and self.durables[0][0] <= durable_offset:
-            _wake(self.durables.popleft()[1])
+            _wake(self.durables.pop(0)[1])
 
     def written(self, offset: int) -> None:
         """Answers producers with acks=1 for all records below `offset`."""
-        writes = self.writes
-        while writes and writes[0].last_offset < offset:
-            writes.popleft().settle(None, self._round)
+        self.writes = self._settle_below(self.writes, offset)
+
+    def _settle_below(self, waiting: list[Commit], offset: int) -> list[Commit]:
+        """Settles commits in their order, and returns those that wait on."""
+        settled = 0
+        while settled < len(waiting) and waiting[settled].last_offset < offset:
+            waiting[settled].settle(None, self._round)
+            settled += 1
+        return waiting[settled:] if settled else waiting
 
     def deleted(self, low_watermark: int) -> None:
         """Wakes deletions up to `low_watermark`, below which no replica has records."""
@@ -177,8 +180,8 @@ class WaitingRoom:
         self.writes = self._without_refused(self.writes, first_offset, reason)
         self.look_again()
 
-    def _without_refused(self, waiting: deque[Commit], first_offset: int, reason: ApiError) -> deque[Commit]:
-        kept: deque[Commit] = deque()
+    def _without_refused(self, waiting: list[Commit], first_offset: int, reason: ApiError) -> list[Commit]:
+        kept: list[Commit] = []
         for commit in waiting:
             if commit.last_offset < first_offset:
                 kept.append(commit)
@@ -188,7 +191,7 @@ class WaitingRoom:
 
     def look_again(self) -> None:
         """Wakes requests that wait for durable records which may be gone."""
-        durable, self.durables = self.durables, deque()
+        durable, self.durables = self.durables, []
         for _, future in durable:
             _wake(future)
 

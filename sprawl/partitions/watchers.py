@@ -7,13 +7,25 @@ reader of many partitions goes on once, when all of them have changed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
-from typing import Protocol
+from collections.abc import Callable, Collection
 
 
-class Watcher(Protocol):
+class Watcher:
+    __slots__ = ()
+
     def wake(self) -> None:
         """Notes that the partition has more records or another state. It may remove the watcher."""
+        raise NotImplementedError
+
+
+class WatchCallback(Watcher):
+    """Stands for a reader that is not compiled, and so cannot inherit from `Watcher`."""
+
+    def __init__(self, wake: Callable[[], None]) -> None:
+        self._wake = wake
+
+    def wake(self) -> None:
+        self._wake()
 
 
 class Watchers:
@@ -40,12 +52,12 @@ class Watchers:
 
     def committed(self) -> None:
         """Reports a higher high watermark."""
-        for watcher in [*self._of_commits]:
+        for watcher in list(self._of_commits.keys()):
             watcher.wake()
 
     def appended(self) -> None:
         """Reports records that followers may read."""
-        for watcher in [*self._of_appends]:
+        for watcher in list(self._of_appends.keys()):
             watcher.wake()
 
     def changed(self) -> None:
@@ -54,7 +66,7 @@ class Watchers:
             watcher.wake()
 
 
-class FetchWait:
+class FetchWait(Watcher):
     """Lets a task wait until any of its partitions has more committed records or another state.
 
     It misses no news between two waits:

@@ -7,8 +7,8 @@ and requests with the same one are due in the order of their arrival. So they wa
 from __future__ import annotations
 
 import asyncio
-from collections import OrderedDict
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Final
 
 _LONGEST_WAIT: Final = 1.0
@@ -19,7 +19,7 @@ _ROUNDING: Final = 1e-6
 class RequestTimeout:
     __slots__ = ("_give_up", "_line", "deadline")
 
-    def __init__(self, give_up: Callable[[], None], deadline: float, line: OrderedDict[RequestTimeout, None]) -> None:
+    def __init__(self, give_up: Callable[[], None], deadline: float, line: dict[RequestTimeout, None]) -> None:
         self.deadline = deadline
         """Time by the event loop's clock."""
         self._give_up: Callable[[], None] | None = give_up
@@ -27,7 +27,8 @@ class RequestTimeout:
 
     def cancel(self) -> None:
         self._give_up = None
-        self._line.pop(self, None)
+        if self in self._line:
+            del self._line[self]
 
     def expire(self) -> None:
         give_up = self._give_up
@@ -38,28 +39,33 @@ class RequestTimeout:
 
 class RequestTimeouts:
     def __init__(self) -> None:
-        self._lines: dict[float, OrderedDict[RequestTimeout, None]] = {}
+        self._lines: dict[float, dict[RequestTimeout, None]] = {}
         """By the length of their timeouts."""
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    def now(self) -> float:
+        """Returns the event loop's time. To ask for the running loop takes a system call before Python 3.12."""
+        if self._loop is None:
+            self._loop = asyncio.get_running_loop()
+        return self._loop.time()
 
     def start(self, seconds: float, give_up: Callable[[], None]) -> RequestTimeout:
         """Calls `give_up` after `seconds`, unless the timeout is cancelled."""
-        loop = asyncio.get_running_loop()
         line = self._lines.get(seconds)
         if line is None:
-            line = self._lines[seconds] = OrderedDict()
-            loop.call_later(min(seconds, _LONGEST_WAIT), self._look, seconds)
-        timeout = RequestTimeout(give_up, loop.time() + seconds, line)
+            line = self._lines[seconds] = {}
+            asyncio.get_running_loop().call_later(min(seconds, _LONGEST_WAIT), self._look, seconds)
+        timeout = RequestTimeout(give_up, self.now() + seconds, line)
         line[timeout] = None
         return timeout
 
     def _look(self, seconds: float) -> None:
         loop, line = asyncio.get_running_loop(), self._lines[seconds]
         now = loop.time()
-        while line:
-            timeout = next(iter(line))
-            if timeout.deadline > now + _ROUNDING:
-                loop.call_later(min(timeout.deadline - now, _LONGEST_WAIT), self._look, seconds)
-                return
+        for timeout in list(takewhile(lambda waiting: waiting.deadline <= now + _ROUNDING, line)):
             del line[timeout]
             loop.call_soon(timeout.expire)
-        del self._lines[seconds]
+        if line:
+            loop.call_later(min(next(iter(line)).deadline - now, _LONGEST_WAIT), self._look, seconds)
+        else:
+            del self._lines[seconds]

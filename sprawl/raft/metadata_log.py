@@ -22,7 +22,7 @@ from sprawl.metadata.records import MetadataBatch, NewerRecordError, UnreadableR
 from sprawl.metadata.snapshots import MetadataSnapshotId, Snapshot, read_snapshot, write_snapshot
 from sprawl.metadata.voters import Voters
 from sprawl.runtime import Buffer, File, FileSystem, Runtime
-from sprawl.storage.log import Log, LogEvents
+from sprawl.storage.log import Log, LogCallbacks
 from sprawl_protocol.errors import ApiError
 from sprawl_protocol.records import crc32c, headers
 
@@ -145,7 +145,7 @@ class MetadataLog:
             advanced()
 
         self._acknowledged.note(self.durable_offset)
-        self._replica.events = LogEvents(advanced=durable, rejected=rejected)
+        self._replica.owner = LogCallbacks(advanced=durable, rejected=rejected)
 
     def append(self, batch: bytearray, epoch: int) -> int:
         """Returns the offset of the first record. Raises `ApiError` if nothing was appended."""

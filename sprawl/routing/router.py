@@ -40,6 +40,7 @@ class Router:
         """`may_lag` returns True if other nodes may have newer metadata."""
         self._node_id = node_id
         self._partitions = partitions
+        self.open_partitions = partitions.open_partitions
         self._image = image
         self._may_lag = may_lag
 

@@ -44,9 +44,12 @@ class Clock(ABC):
     @property
     def in_doubt(self) -> bool:
         """True if the nodes do not agree on the time, or on another one than this clock has."""
+        return self._doubts(self.wall_ms())
+
+    def _doubts(self, wall_ms: int) -> bool:
         if self._majority_ms is None:
             return self._disputed
-        return abs(self.wall_ms() - int(self.monotonic() * 1000) - self._majority_ms) > AGREEMENT_MS
+        return abs(wall_ms - int(self.monotonic() * 1000) - self._majority_ms) > AGREEMENT_MS
 
     def agreed_ms(self) -> int:
         """The time for timestamps of records: as `wall_ms`, but the majority's while this clock is wrong."""
@@ -65,7 +68,8 @@ class Clock(ABC):
 
     def expiry_ms(self) -> int:
         """The time for deletions by age: as `wall_ms`, but 0 while this clock is in doubt, so that nothing is old."""
-        return 0 if self.in_doubt else self.wall_ms()
+        wall_ms = self.wall_ms()
+        return 0 if self._doubts(wall_ms) else wall_ms
 
     @property
     def jumped_likely(self) -> bool:

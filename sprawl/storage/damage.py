@@ -42,7 +42,7 @@ class LogDamage:
             )
         log.damaged_from = min(log.damaged_from, offset)
         log.damaged_segments.add(error.segment)
-        log.events.damaged()
+        log.owner.log_damaged()
         return ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log} is damaged: {error}")
 
     def check_epochs(self, newest: int) -> None:
@@ -93,7 +93,7 @@ class LogDamage:
         log.is_cut_short = False
         log.damaged_segments.clear()
         self.update_notes()
-        log.events.changed()
+        log.owner.log_changed()
 
     def update_notes(self, *, only_replica_in: int | None = None) -> None:
         """Lets the next start know whether the log is damaged. `only_replica_in` is the partition's leader epoch, if

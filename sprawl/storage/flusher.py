@@ -23,7 +23,7 @@ from sprawl.config.topics import FOREVER, Durability, TopicConfig
 from sprawl.runtime.interface import is_full
 from sprawl.storage.syncing import LogSync
 from sprawl.storage.tail import MemoryBudget
-from sprawl.storage.write_ahead_frames import Entry
+from sprawl.storage.write_ahead_frames import LoggedBatches
 from sprawl.storage.writing import LARGE_RUN, LogWriter
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -104,29 +104,28 @@ class LogFlusher:
 
     # -- through the write-ahead log --------------------------------------------------------------------------
 
-    def new_entry(self, durability: Durability) -> Entry | None:
+    def new_entry(self, durability: Durability) -> LoggedBatches | None:
         """Returns the new batches for a frame of this durability; None if `end_turn` must write them."""
         log = self.log
         key = log.generation.key
         if key is None or self.writes_directly or self.durability is not durability or not log.is_steady():
             return None
-        return self._writer.new_entry(key, log.config, log.log_end_offset)
+        return self._writer.new_entry(key, log.rules, log.log_end_offset)
 
-    def entry_written(self) -> int:
-        """Notes that the batches of `new_entry` are logged, and returns the offset behind them."""
+    def entry_written(self) -> None:
+        """Notes that the batches of `new_entry` are logged."""
         log, tail = self.log, self._tail
         self._is_scheduled = False
         log.generation.has_entries = True
         tail.logged_bytes = tail.unwritten_bytes
         tail.logged_offset = log.log_end_offset
-        return tail.logged_offset
 
     def announce_entry(self) -> None:
         """Tells the owner of the logged batches. This is a step of its own, so that the sync need not wait for it."""
         if self.durability is Durability.DISK:
             self._advance_by_logged(self._tail.logged_offset)
         else:
-            self.log.events.written()
+            self.log.owner.log_written()
         if self._tail.logged_bytes >= LARGE_RUN:
             self.write_logged()
 
@@ -140,7 +139,7 @@ class LogFlusher:
         log = self.log
         if offset > log.durable_offset and self._sync.stable_offset >= self._direct_offset:
             log.mark_durable(offset)
-            log.events.advanced()
+            log.owner.log_advanced()
 
     async def sync_logged(self) -> None:
         """Returns once synced segments have all records that are logged by now. Raises `ApiError`."""
@@ -165,7 +164,7 @@ class LogFlusher:
             log.mark_durable(log.log_end_offset)
             if self._tail.unwritten_bytes >= _MEMORY_THRESHOLD:
                 self.write_pending()
-            log.events.advanced()
+            log.owner.log_advanced()
             return
         is_small = 0 < self._tail.unwritten_bytes < LARGE_RUN
         self.write_pending()
@@ -218,15 +217,15 @@ class LogFlusher:
         elif self.durability is Durability.DISK and not log.segments.active.ends_after_gap:
             log.mark_durable(self._tail.logged_offset)
         elif self.durability is Durability.STORE:
-            log.events.written()
+            log.owner.log_written()
             self.unstored()
             return
         else:  # recovery does not believe a last batch after a gap without the checkpoint that a sync stores
             self._direct_offset = self._tail.written_offset
             self._sync.soon()
-            log.events.written()
+            log.owner.log_written()
             return
-        log.events.advanced()
+        log.owner.log_advanced()
         if self._sync.records >= log.config.flush_messages:
             self._sync.soon()
 
@@ -240,7 +239,7 @@ class LogFlusher:
         log = self.log
         if self.durability not in _NOT_BY_SYNC and not log.closed:
             log.mark_durable(max(log.durable_offset, min(offset, self._tail.written_offset)))
-            log.events.advanced()
+            log.owner.log_advanced()
             self._advance_by_logged(self._logged_durable)
 
     def stored(self, offset: int) -> None:
@@ -248,7 +247,7 @@ class LogFlusher:
         log = self.log
         if offset > log.durable_offset and not log.closed:
             log.mark_durable(offset)
-            log.events.advanced()
+            log.owner.log_advanced()
 
     async def make_stable(self) -> None:
         """Returns when everything appended so far is on stable storage. Raises `ApiError`.
@@ -289,11 +288,11 @@ class LogFlusher:
                 "%s: %s; %d bytes are removed from the log, and their producers get an error", log, DISK_FULL, removed
             )
             log.drop_unwritten(-1)
-            log.events.rejected(log.log_end_offset, ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {DISK_FULL}"))
+            log.owner.log_rejected(log.log_end_offset, ApiError(ErrorCode.KAFKA_STORAGE_ERROR, f"{log}: {DISK_FULL}"))
 
     def room_again(self) -> None:
         """Resumes, because the manager found room on the disk."""
         self._refused_by_disk = False
         self.log.full = False
-        self.log.events.changed()
+        self.log.owner.log_changed()
         self.write_pending()

@@ -58,7 +58,9 @@ class LogGeneration:
                 self.key = self._log_id + generation
         except (ApiError, OSError) as error:
             log_.warning("%s: cannot use the write-ahead log yet, so writes take longer: %s", self._directory, error)
-            await sleep(_RETRY_SECONDS)
+        else:
+            return
+        await sleep(_RETRY_SECONDS)
 
     async def void(self) -> None:
         """Returns once no replay can change the log's present files. Raises `ApiError`, `OSError`."""

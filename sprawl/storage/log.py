@@ -16,7 +16,7 @@ A leader appends with `append_batch`, a follower with `append_replicated`. All e
     checkpoints  spare the next start from reading the log
     damage       notes wrong bytes, and their repair
 
-`LogEvents` tell the log's owner of each step.
+The `LogOwner` is told of each step.
 """
 
 from __future__ import annotations
@@ -43,9 +43,11 @@ from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl.storage.truncation import Truncation
 from sprawl.storage.write_ahead import WriteAheadLog
 from sprawl.storage.writing import LogWriter
-from sprawl_protocol.batches import CONTROL
+from sprawl_protocol.batches import CONTROL, stamped
+from sprawl_protocol.buffers import cut, writable
 from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.records import BatchHeader, newest_timestamp, stamp, stamp_log_append_time
+from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.records import BatchHeader, newest_timestamp, stamp_log_append_time
 from sprawl_protocol.transaction_markers import read_marker
 
 log_ = logging.getLogger(__name__)
@@ -57,21 +59,40 @@ def _ignore(*_: object) -> None:
     pass
 
 
-@dataclass(frozen=True, slots=True)
-class LogEvents:
-    """The calls that a log makes to its owner, each in the turn of the event loop in which the event happened."""
+class LogOwner:
+    """Gets the calls of a log, each in the turn of the event loop in which the event happened."""
 
-    advanced: Callable[[], None] = _ignore
-    """`Log.durable_offset` moved, or the log failed."""
-    written: Callable[[], None] = _ignore
-    """Records were written that are not durable yet. Followers may have them."""
-    rejected: Callable[[int, ApiError], None] = _ignore
-    """The log took back all records from this offset on, because the disk is full."""
-    damaged: Callable[[], None] = _ignore
-    """A read found damage, or more of it."""
-    changed: Callable[[], None] = _ignore
-    """Something else changed that leaders and followers tell each other: the log's start, its end without an append,
-    its soundness, or the room on the disk."""
+    def log_advanced(self) -> None:
+        """`Log.durable_offset` moved, or the log failed."""
+
+    def log_written(self) -> None:
+        """Records were written that are not durable yet. Followers may have them."""
+
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
+        """The log took back all records from `first_offset` on, because the disk is full."""
+
+    def log_damaged(self) -> None:
+        """A read found damage, or more of it."""
+
+    def log_changed(self) -> None:
+        """Something else changed that leaders and followers tell each other: the log's start, its end without an
+        append, its soundness, or the room on the disk."""
+
+
+class LogCallbacks(LogOwner):
+    """Stands for an owner that is not compiled, and so cannot inherit from `LogOwner`."""
+
+    def __init__(
+        self, advanced: Callable[[], None] = _ignore, rejected: Callable[[int, ApiError], None] = _ignore
+    ) -> None:
+        self._advanced = advanced
+        self._rejected = rejected
+
+    def log_advanced(self) -> None:
+        self._advanced()
+
+    def log_rejected(self, first_offset: int, reason: ApiError) -> None:
+        self._rejected(first_offset, reason)
 
 
 @dataclass(slots=True)
@@ -103,7 +124,6 @@ class Log:
         "directory",
         "durable_offset",
         "epochs",
-        "events",
         "failed",
         "flusher",
         "full",
@@ -115,11 +135,13 @@ class Log:
         "log_start_offset",
         "make_room",
         "may_use_reserve",
+        "owner",
         "partition",
         "producers",
         "reader",
         "replacement",
         "round",
+        "rules",
         "segments",
         "start",
         "stored_start_offset",
@@ -156,6 +178,7 @@ class Log:
         self.partition = at.partition
         self.directory = at.path
         self.config = config
+        self.rules = config.append_rules
         self.segments = segments = state.segments
         self.index = state.index
         self.epochs = state.epochs
@@ -185,8 +208,8 @@ class Log:
         self.durable_offset = end
         self.high_watermark = 0
         """End of the records that are known to be committed. The log's replica raises it, and the log stores it."""
-        self.events = LogEvents()
-        """Calls to the log's one owner, which sets them."""
+        self.owner = LogOwner()
+        """The log's one owner sets this."""
         self.round = write_ahead.round
         self.may_use_reserve = may_use_reserve
         self.make_room = make_room
@@ -271,10 +294,13 @@ class Log:
             self.append_batch(buffer[pos : pos + header.size], header, leader_epoch, now_ms)
         return AppendInfo(first, self.log_end_offset - 1, now_ms if self.config.log_append_time else _NO_TIME)
 
-    def append_batch(self, batch: memoryview, header: BatchHeader, leader_epoch: int, now_ms: int) -> None:
-        """Assigns offsets to a validated batch, in place and in `header`. May keep a reference to `batch`.
+    def append_batch(
+        self, batch: Buffer, header: BatchHeader, leader_epoch: int, now_ms: int, heard_ms: int | None = None
+    ) -> None:
+        """Assigns offsets to a validated batch and its `header`. May change `batch`, and keep a reference to it.
 
-        `now_ms` is needed for topics with the time of the append.
+        `now_ms` is needed for topics with the time of the append. `heard_ms` is the clock's `expiry_ms`, if the caller
+        has read it for a whole request.
 
         Raises `ApiError` KAFKA_STORAGE_ERROR without any change if the log accepts nothing now. The same error is
         raised if the log has records of a newer epoch: either they are damaged, or the leader of this epoch has a
@@ -287,15 +313,20 @@ class Log:
                 newer = f"{self} has records of leader epoch {latest}, and refuses records of epoch {leader_epoch}"
                 raise ApiError(ErrorCode.KAFKA_STORAGE_ERROR, newer)
             self.epochs.assign(leader_epoch, offset)
-        if self.config.log_append_time:
+        if self.rules.log_append_time:
+            batch = writable(batch)
             stamp_log_append_time(batch, 0, header, now_ms)
-        stamp(batch, 0, offset, leader_epoch)
         header.base_offset = offset
         header.partition_leader_epoch = leader_epoch
-        self._take(batch, header)
+        self._take(stamped(batch, offset, leader_epoch), header, heard_ms)
 
     def append_replicated(
-        self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], *, after_gap: bool = False
+        self,
+        buffer: Buffer,
+        batches: list[tuple[int, BatchHeader]],
+        *,
+        after_gap: bool = False,
+        heard_ms: int | None = None,
     ) -> None:
         """Take batches as a leader has them, checked by the caller; offsets, epochs and times stay. Keeps `buffer`.
 
@@ -325,14 +356,16 @@ class Log:
             if header.base_offset != self.log_end_offset:
                 self.flusher.writes_directly = True  # only a checkpoint confirms a gap (`syncing.py`)
             self.epochs.assign(header.partition_leader_epoch, header.base_offset)
-            self._take(buffer[pos : pos + header.size], header)
+            self._take(cut(buffer, pos, pos + header.size), header, heard_ms)
 
-    def _take(self, batch: memoryview, header: BatchHeader) -> None:
+    def _take(self, batch: Buffer, header: BatchHeader, heard_ms: int | None) -> None:
         end = self.log_end_offset = header.base_offset + header.last_offset_delta + 1
         self.tail.append(header.base_offset, end, header.max_timestamp, batch)
         if header.producer_id >= 0:
-            # A right clock would expire at once a producer that a wrong one dated.
-            heard_ms = self._clock.expiry_ms()
+            if heard_ms is None:
+                heard_ms = (
+                    self._clock.expiry_ms()
+                )  # a right clock would at once expire a producer that a wrong one dated
             if not header.attributes & CONTROL:
                 self.producers.update(header, heard_ms)
             elif (aborted := self.producers.note(header, batch, 0, heard_ms)) is not None:
@@ -369,6 +402,7 @@ class Log:
 
     def apply_config(self, config: TopicConfig) -> None:
         self.config = config
+        self.rules = config.append_rules
         self.flusher.config_changed()
 
     # -- taking records back --------------------------------------------------------------------------------
@@ -415,8 +449,8 @@ class Log:
         self.mark_durable(min(self.durable_offset, end))
 
     def truncated(self) -> None:
-        self.events.changed()
-        self.events.advanced()
+        self.owner.log_changed()
+        self.owner.log_advanced()
 
     # -- fitness --------------------------------------------------------------------------------------------
 
@@ -453,14 +487,14 @@ class Log:
         """The disk is full."""
         self.full = True
         self._in_trouble(self)
-        self.events.changed()
+        self.owner.log_changed()
 
     def fail(self, reason: str) -> None:
         """The log is beyond use, because nothing is known of its files any more."""
         self.failed = reason
         self.index.forget_written()
         log_.critical("%s: %s", self, reason)
-        self.events.advanced()
+        self.owner.log_advanced()
         self._in_trouble(self)
 
     def _cannot_sync(self, error: BaseException) -> None:
@@ -470,7 +504,7 @@ class Log:
     def close(self) -> None:
         """Free everything. `checkpoints.sync_and_store` first, for a restart without reading."""
         self.closed = True
-        self.events = LogEvents()
+        self.owner = LogOwner()
         self._sync.close()
         self.truncation.close()
         self.generation.close()

@@ -41,7 +41,7 @@ class LogStart:
             log.log_start_offset = offset
             log.epochs.truncate_start(offset)
             log.checkpoints.is_outdated = True
-            log.events.changed()
+            log.owner.log_changed()
         last = self._storing
         if log.stored_start_offset < log.log_start_offset and not log.closed and (last is None or last.done()):
             is_retry = last is not None and not last.cancelled() and last.result() is not None
@@ -73,7 +73,7 @@ class LogStart:
                         log_.error("%s: new start not stored, so a restart brings records back: %s", log, error)
                     return error
                 log.stored_start_offset = start
-            log.events.changed()
+            log.owner.log_changed()
         return None
 
     async def _write(self, note: Callable[[FileSystem, str, int], None], start: int) -> None:
@@ -121,7 +121,7 @@ class LogStart:
         if end > log.log_start_offset and not tiered:
             log.log_start_offset = log.stored_start_offset = end
             log.epochs.truncate_start(end)
-        log.events.changed()
+        log.owner.log_changed()
         return doomed
 
     def close(self) -> None:

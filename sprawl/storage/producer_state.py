@@ -1,15 +1,30 @@
 """The state of one producer in one log. `producers.py` has the rules that change it.
 
-Each batch makes a `Batch` and a `Producer`. So they are structs of msgspec, which are made without the interpreter, and
-which the garbage collector does not walk.
+A *draft* is a state that a log can still take back. The producer's next batches are added to it in place, and it keeps
+all of them. No other state ever changes, so copies of a log's states share these.
 """
 
 from __future__ import annotations
 
-import msgspec
+from dataclasses import dataclass
+from typing import Final
+
+from librt.vecs import append, vec
+from mypy_extensions import i64, mypyc_attr
+
+from sprawl_protocol.batches import BatchHeader
+
+REMEMBERED_BATCHES: Final = 5
+_FIELDS: Final = 4
+"""A batch is so many numbers: those of `Batch`, in their order."""
+_SEQUENCE: Final = -4
+_LAST_OFFSET: Final = -3
+_OFFSET_DELTA: Final = -2
+"""Places of a batch's numbers, counted from their end."""
 
 
-class Batch(msgspec.Struct, frozen=True, gc=False):
+@dataclass(frozen=True, slots=True)
+class Batch:
     """One batch that a producer wrote."""
 
     base_sequence: int
@@ -30,21 +45,93 @@ class Batch(msgspec.Struct, frozen=True, gc=False):
         return (self.base_sequence + self.offset_delta + 1) & 0x7FFFFFFF
 
 
-class Producer(msgspec.Struct, frozen=True, gc=False):
-    """Replaced with each batch, so that a former state can be restored."""
+@mypyc_attr(acyclic=True)
+class Producer:
+    __slots__ = (
+        "_numbers",
+        "coordinator_epoch",
+        "epoch",
+        "first_sequence",
+        "heard_ms",
+        "is_draft",
+        "transaction_start",
+    )
 
-    epoch: int
-    first_sequence: int
-    """First sequence of the epoch as far as it is known here, or the first one after the last abort marker. No sequence
-    was left out since."""
-    batches: tuple[Batch, ...]
-    """The latest ones, oldest first."""
-    heard_ms: int
-    """Time of the last batch by the broker's clock, because timestamps of records may be old or missing."""
-    coordinator_epoch: int = -1
-    """Epoch of the transaction coordinator that wrote its last marker; -1 if there was none."""
-    transaction_start: int = -1
-    """First offset of its open transaction; -1 if none is open."""
+    def __init__(self, epoch: int, first_sequence: int, numbers: vec[i64], heard_ms: int) -> None:
+        self.epoch = epoch
+        self.first_sequence = first_sequence
+        """First sequence of the epoch as far as it is known here, or the first one after the last abort marker. No
+        sequence was left out since."""
+        self._numbers = numbers
+        """The latest batches, oldest first."""
+        self.heard_ms = heard_ms
+        """Time of the last batch by the broker's clock, because timestamps of records may be old or missing. A batch
+        that was taken back may count."""
+        self.coordinator_epoch = -1
+        """Epoch of the transaction coordinator that wrote its last marker; -1 if there was none."""
+        self.transaction_start = -1
+        """First offset of its open transaction; -1 if none is open."""
+        self.is_draft = False
+
+    def add(self, header: BatchHeader) -> None:
+        assert self.is_draft, "other states are shared"
+        self._numbers = append(self._numbers, header.base_sequence)
+        self._numbers = append(self._numbers, header.base_offset + header.last_offset_delta)
+        self._numbers = append(self._numbers, header.last_offset_delta)
+        self._numbers = append(self._numbers, header.max_timestamp)
+
+    def copy(self) -> Producer:
+        return self._with(self._numbers[:], is_draft=self.is_draft)
+
+    def before(self, offset: int) -> Producer:
+        """Returns a copy without the batches that begin at or behind `offset`."""
+        numbers = self._numbers
+        end = len(numbers)
+        while end and numbers[end + _LAST_OFFSET] - numbers[end + _OFFSET_DELTA] >= offset:
+            end -= _FIELDS
+        return self._with(numbers[:end], is_draft=self.is_draft)
+
+    def sealed(self) -> Producer:
+        """Returns a copy that is no draft, and has only the remembered batches."""
+        return self._with(self.remembered_numbers(), is_draft=False)
+
+    def _with(self, numbers: vec[i64], *, is_draft: bool) -> Producer:
+        producer = Producer(self.epoch, self.first_sequence, numbers, self.heard_ms)
+        producer.coordinator_epoch = self.coordinator_epoch
+        producer.transaction_start = self.transaction_start
+        producer.is_draft = is_draft
+        return producer
+
+    def remembered_numbers(self) -> vec[i64]:
+        return self._numbers[len(self._numbers) - self.batch_count * _FIELDS :]
+
+    @property
+    def batch_count(self) -> int:
+        """Number of the remembered batches."""
+        return min(len(self._numbers) // _FIELDS, REMEMBERED_BATCHES)
+
+    @property
+    def batches(self) -> tuple[Batch, ...]:
+        """The remembered batches, oldest first."""
+        return tuple(self._batch_at(-age * _FIELDS) for age in range(self.batch_count, 0, -1))
+
+    @property
+    def last_batch(self) -> Batch | None:
+        return self._batch_at(-_FIELDS) if len(self._numbers) else None
+
+    def _batch_at(self, at: int) -> Batch:
+        numbers = self._numbers
+        return Batch(numbers[at], numbers[at + 1], numbers[at + 2], numbers[at + 3])
+
+    @property
+    def last_offset(self) -> int:
+        """Offset of the producer's last record; -1 if no batch is remembered."""
+        return self._numbers[_LAST_OFFSET] if len(self._numbers) else -1
+
+    @property
+    def next_sequence(self) -> int:
+        numbers = self._numbers
+        return (numbers[_SEQUENCE] + numbers[_OFFSET_DELTA] + 1) & 0x7FFFFFFF if len(numbers) else 0
 
     def is_silent_since(self, time_ms: int) -> bool:
         """Returns whether the last batch is older, and no transaction is open. False if the time of the batch is

@@ -33,9 +33,10 @@ import struct
 from itertools import islice
 from typing import Final
 
-from msgspec.structs import replace
+from librt.vecs import vec
+from mypy_extensions import i64
 
-from sprawl.storage.producer_state import Batch, Producer
+from sprawl.storage.producer_state import REMEMBERED_BATCHES, Batch, Producer
 from sprawl.storage.transactions import EndedTransaction, TransactionIndexEntry, UnstableTransactions
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -43,7 +44,6 @@ from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader
 from sprawl_protocol.transaction_markers import TransactionMarker, read_marker
 
-REMEMBERED_BATCHES: Final = 5
 _VERSION: Final = b"\x01"
 _WITH_TRANSACTIONS: Final = b"\x02"
 _COUNTS: Final = struct.Struct(">II")
@@ -60,7 +60,7 @@ SHORT_LIVED_MS: Final = 600_000
 """Twice the time for which librdkafka repeats a batch by default, and five times that of Java's producer."""
 _NONE: Final = -1
 _ENTRY: Final = struct.Struct(">qhiqB")
-_BATCH: Final = struct.Struct(">iqiq")
+_BATCH: Final = "iqiq"
 
 
 class ProducerStates:
@@ -68,7 +68,7 @@ class ProducerStates:
         self._producers: dict[int, Producer] = {}
         """The producer that has been silent for the longest time comes first."""
         self._undo: list[tuple[int, int, Producer | None]] = []
-        """Offset, producer id and former state for each batch since the last `commit`."""
+        """Offset, producer id and former state for each draft since the last `commit`."""
         self.unstable = UnstableTransactions()
 
     def __len__(self) -> int:
@@ -80,16 +80,19 @@ class ProducerStates:
     def __contains__(self, producer_id: int) -> bool:
         return producer_id in self._producers
 
+    def get(self, producer_id: int) -> Producer | None:
+        return self._producers.get(producer_id)
+
     def items(self) -> list[tuple[int, Producer]]:
         return list(self._producers.items())
 
     def last_offsets(self) -> set[int]:
         """Returns the last offsets of the batches with each producer's newest sequence number."""
-        return {each.batches[-1].last_offset for each in self._producers.values() if each.batches}
+        return {each.last_offset for each in self._producers.values() if each.batch_count}
 
     def epochs_without_batches(self) -> dict[int, int]:
         """Returns the epochs of producers that have sent no batch since a marker raised their epoch, by producer id."""
-        return {key: each.epoch for key, each in self._producers.items() if not each.batches}
+        return {key: each.epoch for key, each in self._producers.items() if not each.batch_count}
 
     def in_transaction(self, producer_id: int, epoch: int) -> bool:
         """Returns whether a transaction of the producer is open that began in this epoch."""
@@ -119,14 +122,11 @@ class ProducerStates:
             if header.base_sequence != 0:
                 raise _out_of_order(header, "a new epoch begins with sequence 0")
             return None
-        if not known.batches:
-            if header.base_sequence != 0:
-                raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
-            return None
-        last = known.batches[-1]
-        expected = (last.base_sequence + last.offset_delta + 1) & 0x7FFFFFFF
+        expected = known.next_sequence
         if header.base_sequence == expected:
             return None
+        if not known.batch_count:
+            raise _out_of_order(header, "after a transaction marker that raised the epoch the next one is 0")
         if header.attributes & TRANSACTIONAL and known.sent_before_abort(header.base_sequence):
             raise ApiError(
                 ErrorCode.UNKNOWN_PRODUCER_ID,
@@ -166,37 +166,51 @@ class ProducerStates:
     def update(self, header: BatchHeader, now_ms: int) -> None:
         """Note a batch of records that is now in the log, at the offset its header has."""
         producer_id = header.producer_id
-        known = self._producers.pop(producer_id, None)
-        self._undo.append((header.base_offset, producer_id, known))
-        first, coordinator_epoch, start = header.base_sequence, _NONE, _NONE
-        batches: tuple[Batch, ...] = ()
-        if known is not None:
-            coordinator_epoch, start = known.coordinator_epoch, known.transaction_start
-            if header.producer_epoch == known.epoch:
-                first, batches = known.first_sequence, known.batches
+        producer = self._take_out(producer_id)
+        is_outside_transaction = producer is None or producer.transaction_start < 0
+        opens_transaction = header.is_transactional and is_outside_transaction
+        if producer is None or not producer.is_draft or producer.epoch != header.producer_epoch or opens_transaction:
+            producer = self._new_draft(producer, header, header.base_sequence)
         if header.base_sequence >= 0:  # a coordinator's batches have none
-            delta = header.last_offset_delta
-            batch = Batch(header.base_sequence, header.base_offset + delta, delta, header.max_timestamp)
-            batches = (*batches[1 - REMEMBERED_BATCHES :], batch)
-        if header.attributes & TRANSACTIONAL and start < 0:
-            start = header.base_offset
-            self.unstable.begin(producer_id, start)
-        self._producers[producer_id] = Producer(header.producer_epoch, first, batches, now_ms, coordinator_epoch, start)
+            producer.add(header)
+        if opens_transaction:
+            producer.transaction_start = header.base_offset
+            self.unstable.begin(producer_id, header.base_offset)
+        producer.heard_ms = now_ms
+        self._producers[producer_id] = producer
+
+    def _take_out(self, producer_id: int) -> Producer | None:
+        """Removes a producer, so that its next state goes to the end of the line."""
+        producer = self._producers.get(producer_id)
+        if producer is not None:
+            del self._producers[producer_id]
+        return producer
+
+    def _new_draft(self, known: Producer | None, header: BatchHeader, first_sequence: int) -> Producer:
+        """Returns the state that a batch or a marker may change. `first_sequence` counts if its epoch is new."""
+        self._undo.append((header.base_offset, header.producer_id, known))
+        if known is not None and known.epoch == header.producer_epoch:
+            draft = Producer(known.epoch, known.first_sequence, known.remembered_numbers(), known.heard_ms)
+        else:
+            draft = Producer(header.producer_epoch, first_sequence, vec[i64](), heard_ms=0)
+        if known is not None:
+            draft.coordinator_epoch = known.coordinator_epoch
+            draft.transaction_start = known.transaction_start
+        draft.is_draft = True
+        return draft
 
     def end_transaction(
         self, header: BatchHeader, marker: TransactionMarker, now_ms: int
     ) -> TransactionIndexEntry | None:
         """Note a marker that is now in the log. Returns the transaction if it was aborted."""
         producer_id, offset = header.producer_id, header.base_offset
-        known = self._producers.pop(producer_id, None)
-        self._undo.append((offset, producer_id, known))
-        first = 0
-        batches: tuple[Batch, ...] = ()
-        if known is not None and known.epoch == header.producer_epoch:
-            first, batches = known.first_sequence, known.batches
-        if batches and not marker.commit:
-            first = batches[-1].next_sequence
-        self._producers[producer_id] = Producer(header.producer_epoch, first, batches, now_ms, marker.coordinator_epoch)
+        known = self._take_out(producer_id)
+        producer = self._producers[producer_id] = self._new_draft(known, header, first_sequence=0)
+        if producer.batch_count and not marker.commit:
+            producer.first_sequence = producer.next_sequence
+        producer.heard_ms = now_ms
+        producer.coordinator_epoch = marker.coordinator_epoch
+        producer.transaction_start = _NONE
         if known is None or known.transaction_start < 0:
             return None
         stable = self.unstable.end(producer_id, offset)
@@ -205,7 +219,8 @@ class ProducerStates:
     def end_open_transactions(self) -> None:
         """Ends transactions without markers, because no coordinator would end those of a restored log."""
         for producer_id in self._open_transactions():
-            self._producers[producer_id] = replace(self._producers[producer_id], transaction_start=_NONE)
+            producer = self._producers[producer_id] = self._producers[producer_id].copy()
+            producer.transaction_start = _NONE
         self.unstable = UnstableTransactions()
 
     def note(self, header: BatchHeader, buffer: Buffer, pos: int, now_ms: int) -> TransactionIndexEntry | None:
@@ -222,25 +237,35 @@ class ProducerStates:
         return None
 
     def commit(self) -> None:
-        """All noted batches are in the file, and will not be taken back. Keeps at most `MOST_PRODUCERS`."""
-        self._undo.clear()
+        """Forgets how to undo the noted batches, because they are in the file. Keeps at most `MOST_PRODUCERS`."""
+        self._seal(self._with_drafts())
         if (excess := len(self._producers) - MOST_PRODUCERS) > 0:
             silent = (producer_id for producer_id, state in self._producers.items() if state.transaction_start < 0)
             for producer_id in list(islice(silent, excess + _FORGOTTEN_AT_ONCE)):
                 del self._producers[producer_id]
 
+    def _with_drafts(self) -> set[int]:
+        return {producer_id for _, producer_id, _ in self._undo}
+
+    def _seal(self, with_drafts: set[int]) -> None:
+        for producer_id in with_drafts:
+            self._producers[producer_id] = self._producers[producer_id].sealed()
+        self._undo.clear()
+
     def roll_back(self, offset: int) -> None:
-        """Reverts the changes of batches from `offset` on since the last `commit`."""
+        """Reverts the changes of batches from `offset` on since the last `commit`. Copies the drafts that stay."""
         undo = self._undo
-        if not undo or undo[-1][0] < offset:
-            return
+        drafts = len(undo)
         while undo and undo[-1][0] >= offset:
             _, producer_id, before = undo.pop()
             if before is None:
                 del self._producers[producer_id]
             else:
                 self._producers[producer_id] = before
-        self.unstable = UnstableTransactions(self._open_transactions(), self.unstable.ended_before(offset))
+        for producer_id in self._with_drafts():
+            self._producers[producer_id] = self._producers[producer_id].before(offset)
+        if len(undo) < drafts:  # a transaction begins and ends with a new draft
+            self.unstable = UnstableTransactions(self._open_transactions(), self.unstable.ended_before(offset))
 
     def _open_transactions(self) -> dict[int, int]:
         return {key: each.transaction_start for key, each in self._producers.items() if each.transaction_start >= 0}
@@ -248,7 +273,7 @@ class ProducerStates:
     def restore(self, state: ProducerStates) -> None:
         """Takes over all producers of `state`. `roll_back` cannot revert this."""
         self._producers = dict(state._producers)
-        self._undo.clear()
+        self._seal(state._with_drafts())
         self.unstable = state.unstable.copy()
 
     def as_of(self, offset: int) -> ProducerStates:
@@ -270,16 +295,16 @@ class ProducerStates:
         Some applications make a producer for each record. So of the producers that have sent only a few batches, all
         but the latest thousand are forgotten once they have been silent for longer than clients repeat a batch.
         """
-        waiting = {producer_id for _, producer_id, _ in self._undo}
         short_lived = 0
         for producer_id, producer in reversed(list(self._producers.items())):
             kept_ms = expiration_ms
-            if len(producer.batches) < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
+            if producer.batch_count < REMEMBERED_BATCHES and producer.coordinator_epoch == _NONE:
                 short_lived += 1
                 kept_ms = expiration_ms if short_lived <= MOST_SHORT_LIVED else min(expiration_ms, SHORT_LIVED_MS)
             if producer.heard_ms <= 0:
-                self._producers[producer_id] = replace(producer, heard_ms=now_ms)
-            elif producer.is_silent_since(now_ms - kept_ms) and producer_id not in waiting:
+                dated = self._producers[producer_id] = producer.copy()
+                dated.heard_ms = now_ms
+            elif producer.is_silent_since(now_ms - kept_ms) and not producer.is_draft:
                 del self._producers[producer_id]
 
     def clear(self) -> None:
@@ -293,10 +318,9 @@ class ProducerStates:
         """Version 1 where it can be, because nodes of an earlier version read the tier's dumps."""
         out = self._dump_transactions()
         for producer_id, producer in self._producers.items():
-            numbers = producer.epoch, producer.first_sequence, producer.heard_ms, len(producer.batches)
-            out += _ENTRY.pack(producer_id, *numbers)
-            for batch in producer.batches:
-                out += _BATCH.pack(batch.base_sequence, batch.last_offset, batch.offset_delta, batch.timestamp)
+            count = producer.batch_count
+            out += _ENTRY.pack(producer_id, producer.epoch, producer.first_sequence, producer.heard_ms, count)
+            out += struct.pack(">" + _BATCH * count, *list(producer.remembered_numbers()))
         return bytes(out)
 
     def _dump_transactions(self) -> bytearray:
@@ -339,14 +363,11 @@ class ProducerStates:
             while pos < len(data):
                 producer_id, epoch, first, heard_ms, count = _ENTRY.unpack_from(data, pos)
                 pos += _ENTRY.size
-                batches = []
-                for _ in range(count):
-                    batches.append(Batch(*_BATCH.unpack_from(data, pos)))
-                    pos += _BATCH.size
-                coordinator_epoch, start = transactions.get(producer_id, (_NONE, _NONE))
-                states._producers[producer_id] = Producer(
-                    epoch, first, tuple(batches), heard_ms, coordinator_epoch, start
-                )
+                layout = ">" + _BATCH * count
+                producer = Producer(epoch, first, vec[i64](struct.unpack_from(layout, data, pos)), heard_ms)
+                pos += struct.calcsize(layout)
+                producer.coordinator_epoch, producer.transaction_start = transactions.get(producer_id, (_NONE, _NONE))
+                states._producers[producer_id] = producer
         except struct.error:
             raise ValueError("producer states end within an entry") from None
         states.unstable = UnstableTransactions(states._open_transactions(), ended)

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from typing import Final
 
+from sprawl.config.append_rules import AppendRules
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import FileSystem
 from sprawl.storage.segment import DELETED, Segment, base_offsets_in, file_name
@@ -61,7 +62,7 @@ class Segments:
         self.all.append(segment)
         return segment
 
-    def is_full(self, config: TopicConfig, jitter_ms: int, size: int, last_offset: int, timestamp: int) -> bool:
+    def is_full(self, rules: AppendRules, jitter_ms: int, size: int, last_offset: int, timestamp: int) -> bool:
         """Returns True if a batch of `size` bytes needs a new segment. `timestamp` is that of its newest record.
 
         segment.ms counts from record to record, as in Kafka. So old records that are produced today use their own
@@ -71,9 +72,9 @@ class Segments:
         if not active.size:
             return False
         return (
-            active.size + size > config.max_segment_bytes
+            active.size + size > rules.max_segment_bytes
             or last_offset - active.base_offset > MAX_OFFSET_DELTA
-            or (active.first_timestamp >= 0 and timestamp - active.first_timestamp > config.roll_ms - jitter_ms)
+            or (active.first_timestamp >= 0 and timestamp - active.first_timestamp > rules.roll_ms - jitter_ms)
         )
 
     def is_old(self, config: TopicConfig, jitter_ms: int, now_ms: int) -> bool:

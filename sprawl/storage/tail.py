@@ -10,30 +10,31 @@ Over budget the oldest batches of all logs go first, but no batch that is not in
 batches then, if the write-ahead log has them.
 
 Small batches lie together in pieces of up to 64 KB. With objects for each of them, Python's garbage collector stopped a
-node for 100 ms after each 30,000 records.
+node for 100 ms after each 30,000 records. Each large batch is a piece by itself.
 """
 
 from __future__ import annotations
 
-from array import array
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator
-from itertools import takewhile
 from operator import attrgetter
 from typing import Final
 
+from librt.vecs import append, vec
+from mypy_extensions import i64
+
 from sprawl.runtime import Buffer
 from sprawl.storage.reading import LogRead
+from sprawl_protocol.buffers import SMALL_BYTES, cut
 from sprawl_protocol.framing import ReusedMemory
 
 _BASE_OFFSET: Final = attrgetter("base_offset")
+_NEXT_OFFSET: Final = attrgetter("next_offset")
 _OVERHEAD: Final = 600
 """About what a piece costs beside its bytes: the objects around it."""
 _PIECE: Final = 64 * 1024
 _FIRST_PIECE: Final = 1024
-_SMALL: Final = 8 * 1024
-"""Batches below this size are copied into a piece. Each larger one is a piece by itself."""
 
 
 class Stretch:
@@ -59,6 +60,7 @@ class _Piece:
         "_timestamps",
         "base_offset",
         "data",
+        "memory",
         "next_offset",
         "pinned",
         "room",
@@ -66,19 +68,20 @@ class _Piece:
         "tail",
     )
 
-    def __init__(self, tail: Tail, base_offset: int, data: memoryview) -> None:
+    def __init__(self, tail: Tail, base_offset: int, memory: Buffer) -> None:
         self.base_offset = self.next_offset = base_offset
-        self.data = data
+        self.memory = memory
+        self.data = memoryview(memory)
         self.size = 0
-        self.room = len(data)
+        self.room = len(memory)
         """Bytes that further batches may take."""
-        self.pinned = _kept_by(data) + _OVERHEAD
+        self.pinned = _kept_by(self.data) + _OVERHEAD
         self.tail: Tail | None = tail
         """None once the piece is evicted, so that it keeps no deleted log in memory."""
-        self._offsets = array("q", [base_offset])
-        self._positions = array("q", [0])
+        self._offsets = vec[i64]([base_offset])
+        self._positions = vec[i64]([0])
         """Start of each batch, then the end of the last batch: as offsets, and as positions in `data`."""
-        self._timestamps = array("q")
+        self._timestamps = vec[i64]()
         """Newest timestamp of each batch."""
 
     def add(self, next_offset: int, timestamp: int, size: int) -> None:
@@ -86,54 +89,78 @@ class _Piece:
         self.size += size
         self.room -= size
         self.next_offset = next_offset
-        self._offsets.append(next_offset)
-        self._positions.append(self.size)
-        self._timestamps.append(timestamp)
+        self._offsets = append(self._offsets, next_offset)
+        self._positions = append(self._positions, self.size)
+        self._timestamps = append(self._timestamps, timestamp)
 
     def batches(self, offset: int) -> Iterator[Stretch]:
         """Yields each batch from `offset` on."""
         offsets, positions = self._offsets, self._positions
-        for at in range(bisect_left(offsets, offset), len(self._timestamps)):
+        for at in range(_count_below(offsets, offset), len(self._timestamps)):
             data = self.data[positions[at] : positions[at + 1]]
             yield Stretch(offsets[at], offsets[at + 1], self._timestamps[at], data)
 
     def stretch(self, offset: int, until: int) -> Stretch:
         """Returns the batches from `offset` up to `until` as one. The piece must have one of them."""
         offsets, positions = self._offsets, self._positions
-        first = bisect_left(offsets, offset)
-        stop = bisect_left(offsets, min(until, self.next_offset))
-        timestamps = self._timestamps[first:stop]
-        stretch = Stretch(offsets[first], offsets[stop], max(timestamps), self.data[positions[first] : positions[stop]])
-        stretch.max_timestamp_base = offsets[first + timestamps.index(stretch.max_timestamp)]
-        stretch.first_timestamp = next((timestamp for timestamp in timestamps if timestamp >= 0), -1)
+        first = _count_below(offsets, offset)
+        stop = _count_below(offsets, min(until, self.next_offset))
+        data = self.data[positions[first] : positions[stop]]
+        stretch = Stretch(offsets[first], offsets[stop], self._timestamps[first], data)
+        stretch.first_timestamp = -1
+        for at in range(first, stop):
+            timestamp: int = self._timestamps[at]
+            if stretch.first_timestamp < 0 <= timestamp:
+                stretch.first_timestamp = timestamp
+            if timestamp > stretch.max_timestamp:
+                stretch.max_timestamp = timestamp
+                stretch.max_timestamp_base = offsets[at]
         return stretch
 
-    def between(self, offset: int, until: int) -> memoryview:
+    def between(self, offset: int, until: int) -> Buffer:
         """Returns the batches that have the offsets from `offset` up to `until`. The piece must have both."""
         offsets, positions = self._offsets, self._positions
-        return self.data[positions[bisect_right(offsets, offset) - 1] : positions[bisect_left(offsets, until)]]
+        first = _count_below(offsets, offset + 1) - 1
+        return cut(self.memory, positions[first], positions[_count_below(offsets, until)])
 
     def part(self, offset: int, until: int, max_bytes: int, minimum_one: bool) -> tuple[memoryview, int]:
         """Returns batches from the one with `offset` on, and the next offset."""
         offsets, positions = self._offsets, self._positions
-        first = bisect_right(offsets, offset) - 1
-        begin = positions[first]
-        stop = bisect_left(offsets, min(until, self.next_offset))
+        first = _count_below(offsets, offset + 1) - 1
+        begin: int = positions[first]
+        stop = _count_below(offsets, min(until, self.next_offset))
         if positions[stop] - begin > max_bytes:
-            stop = min(stop, max(bisect_right(positions, begin + max_bytes) - 1, first + minimum_one))
+            stop = min(stop, max(_count_below(positions, begin + max_bytes + 1) - 1, first + minimum_one))
         if stop <= first:
             return _NOTHING, offset
         return self.data[begin : positions[stop]], offsets[stop]
 
     def truncate(self, offset: int) -> None:
         """Forgets batches that end behind `offset`."""
-        while len(self._offsets) > 1 and self._offsets[-1] > offset:
-            self._offsets.pop()
-            self._positions.pop()
-            self._timestamps.pop()
+        kept = max(_count_below(self._offsets, offset + 1) - 1, 0)
+        self._offsets = self._offsets[: kept + 1]
+        self._positions = self._positions[: kept + 1]
+        self._timestamps = self._timestamps[:kept]
         self.next_offset = self._offsets[-1]
         self.size = self._positions[-1]
         self.room = 0
+
+
+def _count_below(column: vec[i64], value: int) -> int:
+    """Returns how many numbers of an ascending column are below `value`. Begins at the end, where most readers are."""
+    high: int = len(column)
+    step = 1
+    while step <= high and int(column[high - step]) >= value:
+        high -= step
+        step *= 2
+    low = max(high - step + 1, 0)
+    while low < high:
+        middle = (low + high) // 2
+        if int(column[middle]) < value:
+            low = middle + 1
+        else:
+            high = middle
+    return low
 
 
 class MemoryBudget:
@@ -198,7 +225,7 @@ class Tail:
         self.max_timestamp = -1
         """No unwritten batch has a newer record."""
         self._budget = budget
-        self._pieces: deque[_Piece] = deque()
+        self._pieces: list[_Piece] = []
         self._forgotten = 0
         """Records below this offset are no longer served."""
 
@@ -211,12 +238,12 @@ class Tail:
     def size_bytes(self) -> int:
         return sum([piece.size for piece in self._pieces])
 
-    def append(self, base_offset: int, next_offset: int, timestamp: int, batch: memoryview) -> None:
+    def append(self, base_offset: int, next_offset: int, timestamp: int, batch: Buffer) -> None:
         """Keeps a batch whose newest record has this timestamp. `batch` may change from now on if it is small."""
         size = len(batch)
-        if size >= _SMALL:
-            if _kept_by(batch) > 2 * size:
-                batch = memoryview(bytes(batch))  # a small part must not keep a large request alive
+        if size >= SMALL_BYTES:
+            if _kept_by(memoryview(batch)) > 2 * size:
+                batch = bytes(batch)  # a small part must not keep a large request alive
             piece = self._begin(base_offset, batch)
         else:
             last = self._pieces[-1] if self._pieces else None
@@ -224,15 +251,15 @@ class Tail:
                 piece = last
             else:
                 room = _FIRST_PIECE if last is None else min(2 * len(last.data), _PIECE)
-                piece = self._begin(base_offset, memoryview(bytearray(max(room, size))))
+                piece = self._begin(base_offset, bytearray(max(room, size)))
             piece.data[piece.size : piece.size + size] = batch
         piece.add(next_offset, timestamp, size)
         self.unwritten_bytes += size
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
 
-    def _begin(self, base_offset: int, data: memoryview) -> _Piece:
-        piece = _Piece(self, base_offset, data)
+    def _begin(self, base_offset: int, memory: Buffer) -> _Piece:
+        piece = _Piece(self, base_offset, memory)
         self._pieces.append(piece)
         self._budget.add(piece)
         return piece
@@ -277,7 +304,7 @@ class Tail:
         """Returns the batches that no file has. There must be one."""
         size, last = self.unwritten_bytes - self.logged_bytes, self._pieces[-1]
         if size <= last.size:
-            return last.data[last.size - size : last.size]
+            return cut(last.memory, last.size - size, last.size)
         return b"".join([stretch.data for stretch in self._stretches(self.logged_offset, last.next_offset)])
 
     def logged(self) -> list[Stretch]:
@@ -295,9 +322,10 @@ class Tail:
         return [piece.stretch(offset, until) for piece in self._pieces_behind(offset) if piece.base_offset < until]
 
     def _pieces_behind(self, offset: int) -> list[_Piece]:
-        behind = list(takewhile(lambda piece: piece.next_offset > offset, reversed(self._pieces)))
-        behind.reverse()
-        return behind
+        first = len(self._pieces)
+        while first and self._pieces[first - 1].next_offset > offset:
+            first -= 1
+        return self._pieces[first:]
 
     def note_written(self, offset: int, size: int) -> None:
         """Notes that `size` more bytes are in the segments, which end at `offset` and have all logged batches."""
@@ -317,17 +345,17 @@ class Tail:
         return max(self.logged_offset, self._pieces[-1].next_offset if self._pieces else 0)
 
     def evict_through(self, last: _Piece) -> None:
-        while self._pieces:
-            piece = self._pieces.popleft()
+        self._drop_first(self._pieces.index(last) + 1)
+
+    def _drop_first(self, count: int) -> None:
+        for piece in self._pieces[:count]:
             self._drop(piece)
-            if piece is last:
-                break
+        del self._pieces[:count]
 
     def forget_before(self, offset: int) -> None:
         """Serve no records below `offset`, because the file says it otherwise now."""
         self._forgotten = max(self._forgotten, offset)
-        while self._pieces and self._pieces[0].next_offset <= offset:
-            self._drop(self._pieces.popleft())
+        self._drop_first(bisect_right(self._pieces, offset, key=_NEXT_OFFSET))
 
     def truncate(self, offset: int) -> None:
         """Forgets batches that end behind `offset`. None of them may be logged and unwritten."""
@@ -357,7 +385,8 @@ class Tail:
 
     def _drop(self, piece: _Piece) -> None:
         piece.tail = None
-        owner, piece.data = piece.data.obj, _NOTHING
+        owner = piece.data.obj
+        piece.memory = piece.data = _NOTHING
         self._budget.used -= piece.pinned
         if isinstance(owner, bytearray):
             self._budget.frames.give_back(owner)

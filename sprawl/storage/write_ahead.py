@@ -34,7 +34,7 @@ from sprawl.storage.generation import LogGeneration
 from sprawl.storage.index import log_id
 from sprawl.storage.round import Round
 from sprawl.storage.tail import MemoryBudget
-from sprawl.storage.write_ahead_frames import SALT_BYTES, Entry, LapName, Synced, pack_frame, pack_receipt
+from sprawl.storage.write_ahead_frames import SALT_BYTES, LapName, LoggedBatches, Synced, pack_frame, pack_receipt
 from sprawl.storage.write_ahead_replay import LAPS_DIRECTORY, RECEIPTS_DIRECTORY, Replay, boot_of
 from sprawl_protocol.errors import ApiError
 
@@ -83,6 +83,17 @@ class _Lap:
         if self.receipts is not None:
             self.receipts.close()
             self.receipts = None
+
+
+class _FrameEntry:
+    """The entry of one log, from the write of its frame to the sync."""
+
+    __slots__ = ("batches", "end_offset", "flusher")
+
+    def __init__(self, flusher: LogFlusher, batches: LoggedBatches) -> None:
+        self.flusher = flusher
+        self.batches = batches
+        self.end_offset = flusher.log.log_end_offset
 
 
 class WriteAheadLog:
@@ -160,33 +171,40 @@ class WriteAheadLog:
 
     def _write(self, waiting: list[LogFlusher], durability: Durability) -> None:
         """Writes one frame for all logs that wait. A log that gets no entry writes to its segment."""
-        due = waiting.copy()
+        entries: list[_FrameEntry] = []
+        direct: list[LogFlusher] = []
+        for flusher in waiting:
+            if (batches := flusher.new_entry(durability)) is None:
+                direct.append(flusher)
+            else:
+                entries.append(_FrameEntry(flusher, batches))
         waiting.clear()
-        entries = {flusher: entry for flusher in due if (entry := flusher.new_entry(durability)) is not None}
         with self.round:
-            if entries and not self._log_entries(entries, needs_sync=durability is Durability.FSYNC):
-                entries.clear()
-            for flusher in due:
-                if flusher in entries:
-                    flusher.announce_entry()
-                else:
-                    flusher.end_turn()
+            if entries and self._log_entries(entries, needs_sync=durability is Durability.FSYNC):
+                for entry in entries:
+                    entry.flusher.announce_entry()
+            else:
+                direct += _logs_of(entries)
+            for flusher in direct:
+                flusher.end_turn()
             self._budget.shrink()
 
-    def _log_entries(self, entries: dict[LogFlusher, Entry], *, needs_sync: bool) -> bool:
+    def _log_entries(self, entries: list[_FrameEntry], *, needs_sync: bool) -> bool:
         """Writes a frame, and begins its sync. Returns False if it was not written."""
         frame, lap = self._write_frame(entries), self._lap
         if frame is None or lap is None:
             return False
-        ends = [(flusher, entry[0], flusher.entry_written()) for flusher, entry in entries.items()]
+        for entry in entries:
+            entry.flusher.entry_written()
+            lap.logs[entry.flusher] = None
         receipt = pack_receipt(frame, lap.size - len(frame), is_synced=needs_sync)
         if needs_sync:
-            self._sync(lap, receipt, ends)
+            self._sync(lap, receipt, entries)
         else:
             self._write_receipt(lap, receipt)
         return True
 
-    def _write_frame(self, entries: dict[LogFlusher, Entry]) -> bytes | None:
+    def _write_frame(self, entries: list[_FrameEntry]) -> bytes | None:
         """Returns the frame; None if it was not written."""
         lap = self._lap
         if lap is None:
@@ -195,14 +213,13 @@ class WriteAheadLog:
             if lap.logs:
                 self._lap_is_due.set()  # so that the segments get their batches while there is room
             return None
-        frame = pack_frame(lap.name.salt, self._synced, entries.values())
+        frame = pack_frame(lap.name.salt, self._synced, [entry.batches for entry in entries])
         try:
             lap.file.write_at(lap.size, frame)
         except OSError as error:
-            self._cannot_write(lap, list(entries), error)
+            self._cannot_write(lap, _logs_of(entries), error)
             return None
         lap.size += len(frame)
-        lap.logs.update(dict.fromkeys(entries))
         if lap.size >= self._lap_bytes:
             self._lap_is_due.set()
         return frame
@@ -222,8 +239,7 @@ class WriteAheadLog:
         if not is_full(error):
             self._fail(logs, f"cannot write to the write-ahead log: {error}")
 
-    def _sync(self, lap: _Lap, receipt: list[bytes], ends: list[tuple[LogFlusher, bytes, int]]) -> None:
-        """`ends`: each log of the last frame, with the key and the end offset of its entry."""
+    def _sync(self, lap: _Lap, receipt: list[bytes], entries: list[_FrameEntry]) -> None:
         synced = Synced(lap.name.number, lap.size)
 
         def ended(sync: asyncio.Future[None]) -> None:
@@ -233,15 +249,16 @@ class WriteAheadLog:
             if self._due_for_sync:
                 asyncio.get_running_loop().call_soon(self._write, self._due_for_sync, Durability.FSYNC)
             if (error := sync.exception()) is not None:
-                self._fail([flusher for flusher, _, _ in ends], f"sync of the write-ahead log failed: {error}")
+                self._fail(_logs_of(entries), f"sync of the write-ahead log failed: {error}")
                 return
             self._synced = synced
             self._write_receipt(lap, receipt)
             with self.round:
-                for flusher, key, offset in ends:
-                    flusher.entry_synced(key, offset)
+                for entry in entries:
+                    entry.flusher.entry_synced(entry.batches.key, entry.end_offset)
 
-        self._syncing = asyncio.ensure_future(lap.file.sync())
+        started = lap.file.sync()
+        self._syncing = started if isinstance(started, asyncio.Future) else asyncio.ensure_future(started)
         self._syncing.add_done_callback(ended)
 
     def _fail(self, logs: list[LogFlusher], reason: str) -> None:
@@ -404,6 +421,10 @@ class WriteAheadLog:
         if files.exists(guard := f"{self._directory}/{GUARD_FILE}"):
             files.remove(guard)
             files.sync_dir(self._directory)
+
+
+def _logs_of(entries: list[_FrameEntry]) -> list[LogFlusher]:
+    return [entry.flusher for entry in entries]
 
 
 async def _write_segments(lap: _Lap) -> None:

@@ -24,25 +24,41 @@ from __future__ import annotations
 
 import re
 import struct
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from crc32c import crc32c
+from librt.strings import BytesWriter, read_u32_be, write_i64_be, write_u32_be
+from mypy_extensions import mypyc_attr
 
 from sprawl.runtime import Buffer
 
 SALT_BYTES: Final = 8
 _CHECKSUM: Final = struct.Struct(">I")
 _COUNTS: Final = struct.Struct(">IQQ")
-_HEAD_BYTES: Final = SALT_BYTES + _CHECKSUM.size + _COUNTS.size
-_ROW: Final = struct.Struct(">28sqqII")
+_COUNTS_AT: Final = SALT_BYTES + _CHECKSUM.size
+_HEAD_BYTES: Final = _COUNTS_AT + _COUNTS.size
+_KEY_BYTES: Final = 28
+_ROW: Final = struct.Struct(f">{_KEY_BYTES}sqqII")
+_ROW_BYTES: Final = _ROW.size
 _RECEIPT_END: Final = struct.Struct(">Q?")
 _NAME: Final = re.compile(r"(\d{10,})-([0-9a-f]{16})-([0-9a-f]{8})\.wal")
 
-Entry = tuple[bytes, int, int, Buffer]
-"""Batches of one log: its key (log id and generation), the base offset of their segment, their position, their bytes.
-A plain tuple, because a node makes one for nearly each batch."""
+
+@mypyc_attr(acyclic=True)
+class LoggedBatches:
+    """An entry of a frame: batches of one log, and their place in its files."""
+
+    __slots__ = ("data", "key", "position", "segment")
+
+    def __init__(self, key: bytes, segment: int, position: int, data: Buffer) -> None:
+        self.key = key
+        """Log id and generation."""
+        self.segment = segment
+        """Base offset of the segment."""
+        self.position = position
+        self.data = data
 
 
 class LapName(NamedTuple):
@@ -67,17 +83,36 @@ class Synced(NamedTuple):
     size: int
 
 
-def pack_frame(salt: bytes, synced: Synced, entries: Collection[Entry]) -> bytes:
-    rows = [_ROW.pack(key, segment, position, len(data), crc32c(data)) for key, segment, position, data in entries]
-    table = _COUNTS.pack(len(rows), *synced) + b"".join(rows)
-    return b"".join([salt, _CHECKSUM.pack(crc32c(table)), table, *[entry[3] for entry in entries], salt])
+def pack_frame(salt: bytes, synced: Synced, entries: list[LoggedBatches]) -> bytes:
+    out = BytesWriter()
+    write_u32_be(out, len(entries))
+    write_i64_be(out, synced.lap)
+    write_i64_be(out, synced.size)
+    for entry in entries:
+        assert len(entry.key) == _KEY_BYTES, "all rows have the same size"
+        out.write(entry.key)
+        write_i64_be(out, entry.segment)
+        write_i64_be(out, entry.position)
+        write_u32_be(out, len(entry.data))
+        write_u32_be(out, crc32c(entry.data))
+    table = out.getvalue()
+    return b"".join([salt, _checksum_of(table), table, *[entry.data for entry in entries], salt])
 
 
 def pack_receipt(frame: bytes, start: int, *, is_synced: bool) -> list[bytes]:
     """Returns the parts of the receipt for a frame at position `start` of its lap."""
-    count, _, _ = _COUNTS.unpack_from(frame, _HEAD_BYTES - _COUNTS.size)
-    end = _RECEIPT_END.pack(start, is_synced)
-    return [frame[: _HEAD_BYTES + count * _ROW.size], end, _CHECKSUM.pack(crc32c(end))]
+    count: int = read_u32_be(frame, _COUNTS_AT)
+    out = BytesWriter()
+    write_i64_be(out, start)
+    out.append(int(is_synced))
+    end = out.getvalue()
+    return [frame[: _HEAD_BYTES + count * _ROW_BYTES], end, _checksum_of(end)]
+
+
+def _checksum_of(data: Buffer) -> bytes:
+    out = BytesWriter()
+    write_u32_be(out, crc32c(data))
+    return out.getvalue()
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +219,7 @@ def _receipts(view: memoryview) -> Iterator[tuple[int, _Table, bool]]:
     while (table := _table_at(view, position)) is not None:
         end = view[position + table.size : position + table.size + _RECEIPT_END.size]
         position += table.size + _RECEIPT_END.size + _CHECKSUM.size
-        if view[position - _CHECKSUM.size : position] != _CHECKSUM.pack(crc32c(end)):
+        if view[position - _CHECKSUM.size : position] != _checksum_of(end):
             return
         start, is_synced = _RECEIPT_END.unpack(end)
         yield start, table, is_synced
@@ -197,7 +232,7 @@ def _table_at(view: memoryview, start: int) -> _Table | None:
     counts_start = rows_start - _COUNTS.size
     (checksum,) = _CHECKSUM.unpack_from(view, start + SALT_BYTES)
     count, synced_lap, synced_size = _COUNTS.unpack_from(view, counts_start)
-    rows_end = rows_start + count * _ROW.size
+    rows_end = rows_start + count * _ROW_BYTES
     if rows_end > len(view) or crc32c(view[counts_start:rows_end]) != checksum:
         return None
     return _Table(rows_end - start, Synced(synced_lap, synced_size), list(_ROW.iter_unpack(view[rows_start:rows_end])))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from sprawl.config.append_rules import AppendRules
 from sprawl.config.topics import TopicConfig
 from sprawl.storage.index import Change, SegmentFacts
 from sprawl.storage.log_state import LogState
@@ -18,7 +19,7 @@ from sprawl.storage.recent_places import RecentPlaces
 from sprawl.storage.segment import Segment
 from sprawl.storage.syncing import LogSync
 from sprawl.storage.tail import Stretch, Tail
-from sprawl.storage.write_ahead_frames import Entry
+from sprawl.storage.write_ahead_frames import LoggedBatches
 
 LARGE_RUN: Final = 64 * 1024
 """Bytes that are worth a write and a sync of their own. Fewer go to the write-ahead log, and gather to this size."""
@@ -52,7 +53,7 @@ class LogWriter:
         """Changes that the index has not got yet."""
         self._index_is_due = False
 
-    def new_entry(self, key: bytes, config: TopicConfig, end_offset: int) -> Entry | None:
+    def new_entry(self, key: bytes, rules: AppendRules, end_offset: int) -> LoggedBatches | None:
         """Returns the batches that are not logged; None if there are none, or so many that they need their own write.
 
         Also returns None for the first batches of a segment, because they decide when it is closed."""
@@ -60,16 +61,16 @@ class LogWriter:
         if not 0 < tail.unwritten_bytes - tail.logged_bytes < LARGE_RUN or not active.size:
             return None
         if self._segments.is_full(
-            config, self._roll_jitter_ms, tail.unwritten_bytes, end_offset - 1, tail.max_timestamp
+            rules, self._roll_jitter_ms, tail.unwritten_bytes, end_offset - 1, tail.max_timestamp
         ):
             return None
-        return key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged()
+        return LoggedBatches(key, active.base_offset, active.size + tail.logged_bytes, tail.unlogged())
 
     def write_run(self, config: TopicConfig) -> None:
         """Writes the logged batches, or else those up to the end of the segment they fall in. Raises `OSError`.
 
         Logged batches share their places in the index, because a reader skips small ones quickly."""
-        run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config)
+        run = self._tail.logged() if self._tail.logged_bytes else self._fitting(config.append_rules)
         active = self._segments.active
         written = active.file.append([stretch.data for stretch in run])
         active.modified_ms = self._clock.wall_ms()
@@ -86,21 +87,21 @@ class LogWriter:
         self._index_is_due = self._index_is_due or written >= LARGE_RUN or bool(aborted)
         self._sync.records += active.next_offset - run[0].base_offset
 
-    def _fitting(self, config: TopicConfig) -> list[Stretch]:
+    def _fitting(self, rules: AppendRules) -> list[Stretch]:
         """Returns the batches that wait, up to the end of a segment. Rolls if the first one does not fit."""
         batches = self._tail.unwritten()
         first = next(batches)
         jitter_ms = self._roll_jitter_ms
-        if self._segments.is_full(config, jitter_ms, len(first.data), first.next_offset - 1, first.max_timestamp):
+        if self._segments.is_full(rules, jitter_ms, len(first.data), first.next_offset - 1, first.max_timestamp):
             self.roll()
         active = self._segments.active
         run = [first]
         size = active.size + len(first.data)
         began = active.first_timestamp if active.first_timestamp >= 0 else first.max_timestamp
-        latest = began + config.roll_ms - jitter_ms
+        latest = began + rules.roll_ms - jitter_ms
         for batch in batches:
             size += len(batch.data)
-            if size > config.max_segment_bytes or batch.max_timestamp > latest:
+            if size > rules.max_segment_bytes or batch.max_timestamp > latest:
                 break
             run.append(batch)
         return run

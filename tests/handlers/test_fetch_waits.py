@@ -11,6 +11,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.partitions.fetch_sessions import FetchSessions
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
 from sprawl.security.access import AllowAll, Principal
@@ -28,6 +29,9 @@ LONG_MS = 60_000
 class Router:
     def __init__(self, partitions: list[Partition]) -> None:
         self._partitions = partitions
+        self.open_partitions = OpenPartitions()
+        for led in partitions:
+            self.open_partitions.add(led)
 
     def topic_name(self, name: str, topic_id: UUID) -> str:
         return name
@@ -48,6 +52,9 @@ class Consumer:
     def __init__(self, *partitions: Partition, memory: AnswerMemory | None = None, max_bytes: int = 1 << 20) -> None:
         sessions = FetchSessions(10, 60.0, random.Random(1))
         self._partitions = partitions
+        self.open_partitions = OpenPartitions()
+        for led in partitions:
+            self.open_partitions.add(led)
         self._handlers = fetch_handlers(
             cast(Any, Router(list(partitions))), sessions, AllowAll(), RealRuntime().clock, max_bytes, memory=memory
         )

@@ -10,6 +10,7 @@ from uuid import UUID
 import pytest
 
 from sprawl.config.topics import TopicConfig
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.waiting import Appended
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import Hangup, RequestContext, answer_of
@@ -27,11 +28,14 @@ class Node:
     """A compacted partition, its router, and the thread in which its batches are looked at."""
 
     replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
+    open_partitions = OpenPartitions()
+    topic = "states"
     latest_producer = 0
     tally = None
 
     def __init__(self) -> None:
         self.config = TopicConfig.of({"cleanup.policy": "compact"})
+        self.rules = self.config.append_rules
         self.log = self
         self.taken: list[int] = []
         """Numbers of records, batch by batch."""

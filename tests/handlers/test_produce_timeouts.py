@@ -12,6 +12,7 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.waiting import Appended, Commit
 from sprawl.security.access import ANONYMOUS, AllowAll
 from sprawl.wire.dispatch import RequestContext, answer_of
@@ -27,7 +28,9 @@ class Node:
     """Partition 1 waits for other replicas, the others for this node alone."""
 
     replica = SimpleNamespace(accepting=True, write_if_alone=lambda: None)
-    log = SimpleNamespace(config=TopicConfig())
+    log = SimpleNamespace(rules=TopicConfig().append_rules)
+    open_partitions = OpenPartitions()
+    topic = "orders"
     latest_producer = 0
     tally = None
 

@@ -10,6 +10,7 @@ import pytest
 
 from sprawl.config.topics import TopicConfig
 from sprawl.handlers import produce
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.waiting import Appended
 from sprawl.security.access import AllowAll, Principal
 from sprawl.wire.dispatch import RequestContext
@@ -23,7 +24,9 @@ class Refusing:
     """A router, and the partition that it finds."""
 
     replica = SimpleNamespace(accepting=True, surely_leads=True, write_if_alone=lambda: None)
-    log = SimpleNamespace(config=TopicConfig())
+    log = SimpleNamespace(rules=TopicConfig().append_rules)
+    open_partitions = OpenPartitions()
+    topic = "orders"
     latest_producer = 0
 
     def __init__(self, code: ErrorCode) -> None:

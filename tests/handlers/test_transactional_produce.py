@@ -9,6 +9,7 @@ from uuid import UUID
 
 import pytest
 
+from sprawl.partitions.open_partitions import OpenPartitions
 from sprawl.partitions.partition import Partition
 from sprawl.security.access import ANONYMOUS, Operation
 from sprawl.wire.dispatch import Hangup, RequestContext, answer_of
@@ -28,6 +29,8 @@ class Node:
 
     def __init__(self, led: Partition, coordinator: Coordinator, authorizer: Denying | None = None) -> None:
         self._led = led
+        self.open_partitions = OpenPartitions()
+        self.open_partitions.add(led)
         self._connection = RequestContext(0, "", "", ANONYMOUS, "PLAINTEXT", 1)
         self._handlers = unguarded.produce_handlers(
             cast(Any, self), authorizer or Denying(), lambda: NOW, guard=guard_of(coordinator)

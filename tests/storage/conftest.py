@@ -19,6 +19,7 @@ from sprawl.runtime import Buffer
 from sprawl.runtime.real import RealRuntime
 from sprawl.storage.log import Log
 from sprawl.storage.manager import INDEX_DIRECTORY, LogManager, StorageSettings
+from sprawl.storage.producers import ProducerStates
 from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests import unguarded
 from tools.harness.waiting import eventually
@@ -154,3 +155,17 @@ def disk_full() -> None:
 
 def broken_disk() -> None:
     raise OSError(errno.EIO, "input/output error")
+
+
+def producer_facts(states: ProducerStates) -> dict[int, tuple]:
+    """Returns all that decides about the next batch of each producer."""
+    return {
+        producer_id: (
+            state.epoch,
+            state.first_sequence,
+            state.batches,
+            state.coordinator_epoch,
+            state.transaction_start,
+        )
+        for producer_id, state in states.items()
+    }

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import pytest
 
 from sprawl.storage.index import Checkpoint, LogIndex
-from sprawl.storage.log import LogEvents
+from sprawl.storage.log import LogCallbacks
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import headers
@@ -179,7 +179,7 @@ async def test_a_full_disk_refuses_takes_back_and_resumes(disk: Disk) -> None:
         file = Faulty(log)
         file.appending = disk_full
         rejected: list[tuple[int, ErrorCode]] = []
-        log.events = LogEvents(rejected=lambda first, reason: rejected.append((first, reason.code)))
+        log.owner = LogCallbacks(rejected=lambda first, reason: rejected.append((first, reason.code)))
         append(log, producer_id=9, producer_epoch=0, base_sequence=1)
         log.write_pending()
         assert rejected == [(1, ErrorCode.KAFKA_STORAGE_ERROR)]
@@ -328,7 +328,7 @@ async def test_an_error_of_its_owner_does_not_keep_a_log_from_syncing(disk: Disk
     reported = list[object]()
     asyncio.get_running_loop().set_exception_handler(lambda _, context: reported.append(context["exception"]))
     async with disk.log(sprawl_durability="fsync") as log:
-        log.events = LogEvents(advanced=fail)
+        log.owner = LogCallbacks(advanced=fail)
         for _ in range(2):
             append(log)
             async with asyncio.timeout(10):

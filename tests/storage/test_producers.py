@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from sprawl.storage.producer_state import Batch, Producer
+from sprawl.storage.producer_state import Batch
 from sprawl.storage.producers import MOST_PRODUCERS, REMEMBERED_BATCHES, ProducerStates
 from sprawl_protocol.batches import TRANSACTIONAL
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, read_header
+from sprawl_protocol.transaction_markers import TransactionMarker
+from tests.storage.conftest import producer_facts
 
 LAST_SEQUENCE = 2**31 - 1
 
@@ -32,8 +36,8 @@ def states(*batches: BatchHeader) -> ProducerStates:
     return made
 
 
-def known(some: ProducerStates) -> dict[int, Producer]:
-    return dict(some.items())
+def known(some: ProducerStates) -> dict[int, tuple]:
+    return {key: (*facts, some[key].heard_ms) for key, facts in producer_facts(some).items()}
 
 
 def refusal(some: ProducerStates, header: BatchHeader) -> ErrorCode:
@@ -124,6 +128,48 @@ def test_producer_state_is_known_as_of_each_pending_offset() -> None:
     assert known(some.as_of(2)) == known(states(batch(0), batch(1, offset=1)))
     assert known(some.as_of(4)) == now
     assert known(some) == now, "asking changes nothing"
+
+
+def note(some: ProducerStates, header: BatchHeader, marker: TransactionMarker | None) -> None:
+    if marker is None:
+        some.update(header, 1_000)
+    else:
+        some.end_transaction(header, marker, 1_000)
+
+
+@pytest.mark.parametrize("seed", range(10))
+def test_changes_in_place_are_taken_back_exactly_and_reach_no_copy(seed: int) -> None:
+    def replayed(end: int) -> ProducerStates:
+        again = ProducerStates()
+        for header, marker in history[:end]:
+            note(again, header, marker)
+            again.commit()
+        return again
+
+    rng = random.Random(seed)
+    some, history, committed, copies = ProducerStates(), [], 0, []
+    for step in range(400):
+        header = batch(step, offset=len(history), producer=rng.randrange(3), epoch=step // 150)
+        header.attributes |= TRANSACTIONAL * (header.producer_id == 0)
+        marker = TransactionMarker(rng.random() < 0.5, step) if header.is_transactional and rng.random() < 0.2 else None
+        history.append((header, marker))
+        note(some, header, marker)
+        offset = rng.randint(committed, len(history))
+        match rng.randrange(40):
+            case 0:
+                some.commit()
+                committed = len(history)
+            case 1:
+                some.roll_back(offset)
+                del history[offset:]
+            case 2 | 3:
+                copies.append((some.as_of(offset), replayed(offset)))
+            case 4:
+                copies.append((ProducerStates(), replayed(len(history))))
+                copies[-1][0].restore(some)
+    for copy, expected in [*copies, (some, replayed(len(history)))]:
+        assert known(copy) == known(expected) == known(ProducerStates.load(copy.dump()))
+        assert copy.unstable.open == expected.unstable.open
 
 
 def test_a_state_that_is_restored_is_not_taken_back() -> None:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from sprawl.storage.log import Log, LogEvents
+from unittest.mock import Mock
+
+from sprawl.storage.log import Log
 from sprawl.storage.scrubber import Scrubber, ScrubSettings
 from tests.storage.conftest import Disk, append
 
@@ -25,7 +27,7 @@ async def test_scrubber_finds_damage_in_unread_segment(disk: Disk) -> None:
     disk.flip(disk.segments[1], 100)
     async with disk.log(internal_segment_bytes="3000") as log:
         told: list[bool] = []
-        log.events = LogEvents(damaged=lambda: told.append(True))
+        log.owner = Mock(log_damaged=lambda: told.append(True))
         assert log.damaged is None
         await scrubber(disk, log).scrub(log)
         assert log.damaged is not None and told

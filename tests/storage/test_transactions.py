@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 from random import Random
 
 import pytest
-from msgspec.structs import replace
 
 from sprawl.storage.log import Log
 from sprawl.storage.producers import ProducerStates
@@ -20,7 +19,7 @@ from sprawl.storage.transactions import (
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker, read_marker
-from tests.storage.conftest import TOPIC_ID, Disk, append, config, written
+from tests.storage.conftest import TOPIC_ID, Disk, append, config, producer_facts, written
 
 ORDERS = (TOPIC_ID, "orders", 0, config())
 
@@ -145,16 +144,14 @@ async def test_transactions_survive_a_restart(disk: Disk, how: str) -> None:
         end(log, 2, commit=False, epoch=1, coordinator=5)
         begin(log, 4)
         log.write_pending()
-        before = dict(log.producers.items()), list(log.aborted), log.producers.unstable.first_offset
+        before = producer_facts(log.producers), list(log.aborted), log.producers.unstable.first_offset
         if how == "killed":
             disk = disk.crashed()
     if how == "without index":
         disk.forget_index()
     async with disk.log() as log:
         assert list(log.aborted) == before[1]
-        assert {key: replace(each, heard_ms=0) for key, each in log.producers.items()} == {
-            key: replace(each, heard_ms=0) for key, each in before[0].items()
-        }
+        assert producer_facts(log.producers) == before[0]
         assert log.producers.unstable.first_offset == before[2] == 0
         log.transactions_replicated(log.log_end_offset)
         assert log.last_stable_offset(log.log_end_offset) == 6
@@ -352,7 +349,7 @@ def test_random_histories_agree_with_a_naive_model(seed: int) -> None:
 
     def restart() -> None:
         restored = ProducerStates.load(states.dump())
-        assert dict(restored.items()) == dict(states.items())
+        assert producer_facts(restored) == producer_facts(states)
         assert restored.unstable.first_offset == states.unstable.first_offset
 
     acts: list[Callable[[], None]] = [data, data, data, marker, marker, replicate, take_back, restart]

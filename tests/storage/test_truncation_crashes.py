@@ -12,7 +12,6 @@ from dataclasses import dataclass, field
 from uuid import UUID
 
 import pytest
-from msgspec.structs import replace
 
 from sprawl.config.topics import TopicConfig
 from sprawl.runtime import Runtime
@@ -23,6 +22,7 @@ from sprawl.storage.producers import ProducerStates
 from sprawl.storage.transactions import TransactionIndexEntry
 from sprawl_protocol.records import BatchHeader, Record, build_batch, headers, read_header, stamp
 from sprawl_protocol.transaction_markers import TransactionMarker, build_marker
+from tests.storage.conftest import producer_facts
 from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
@@ -230,7 +230,7 @@ async def check_what_belongs_to_it(log: Log, batches: list[bytes]) -> None:
             aborted.append(ended)
     assert log.epochs.entries == epochs.entries
     assert list(log.aborted) == aborted
-    assert {key: replace(each, heard_ms=0) for key, each in log.producers.items()} == dict(producers.items())
+    assert producer_facts(log.producers) == producer_facts(producers)
     log.tail.clear()  # the index and the files are to be looked at
     for header in all_headers:
         assert await first_at(log, header.last_offset) == header.base_offset

@@ -9,7 +9,7 @@ import pytest
 from sprawl.storage.manager import LogManager
 from sprawl.storage.salvage import salvage_logs
 from sprawl.storage.write_ahead import GUARD_FILE
-from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
+from sprawl.storage.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
 from sprawl.storage.write_ahead_replay import RECEIPTS_DIRECTORY
 from sprawl.storage.writing import LARGE_RUN
 from tests.storage.conftest import SETTINGS, TOPIC_ID, append, config, offsets, written
@@ -367,7 +367,7 @@ KEY = bytes(28)
 
 
 def frame(position, synced=0, salt=LAP.salt):
-    return pack_frame(salt, Synced(LAP.number, synced), [(KEY, 0, position, b"records")])
+    return pack_frame(salt, Synced(LAP.number, synced), [LoggedBatches(KEY, 0, position, b"records")])
 
 
 def positions(data, boot=None):

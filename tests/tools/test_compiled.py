@@ -62,7 +62,16 @@ def test_compiled_classes_have_only_bases_that_are_known_to_work():
     """An exception with a base class in plain Python compiles, and then crashes the garbage collector."""
     classes = [node for _, node in nodes_of_compiled_modules(ast.ClassDef)]
     bases = {ast.unparse(base).partition("[")[0] for node in classes for base in node.bases}
-    tried = {"ApiHandlers", "Exception", "Generic", "Mapping", "NamedTuple", "Protocol", "asyncio.BufferedProtocol"}
+    tried = {
+        "ApiHandlers",
+        "Enum",
+        "Exception",
+        "Generic",
+        "Mapping",
+        "NamedTuple",
+        "Protocol",
+        "asyncio.BufferedProtocol",
+    }
     assert bases - {node.name for node in classes} <= tried
 
 

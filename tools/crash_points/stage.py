@@ -15,7 +15,7 @@ from uuid import UUID
 
 from sprawl.config.topics import Durability, TopicConfig
 from sprawl.runtime import Runtime
-from sprawl.storage.log import Log, LogEvents
+from sprawl.storage.log import Log, LogCallbacks
 from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl_protocol.errors import ApiError
@@ -117,7 +117,7 @@ class StorageStage:
 
     async def open(self, model: LogModel) -> None:
         log = self.logs[model.topic_id] = await self.manager.open(model.topic_id, model.topic, 0, model.config)
-        log.events = LogEvents(advanced=partial(_acknowledge, log, model), rejected=lambda at, _: model.cut(at))
+        log.owner = LogCallbacks(advanced=partial(_acknowledge, log, model), rejected=lambda at, _: model.cut(at))
 
     async def stop(self) -> None:
         await self.manager.close()

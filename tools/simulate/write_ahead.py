@@ -25,7 +25,7 @@ import typer
 
 from sprawl.config.topics import Durability, TopicConfig
 from sprawl.storage import flusher, writing
-from sprawl.storage.log import Log, LogEvents
+from sprawl.storage.log import Log, LogCallbacks
 from sprawl.storage.manager import LogManager, StorageSettings
 from sprawl.storage.write_ahead import GUARD_FILE
 from sprawl.storage.write_ahead_frames import LapName
@@ -126,7 +126,7 @@ class _LogUser:
 
     async def open(self) -> None:
         self.log = await self._manager.open(_TOPIC_ID, "orders", self._partition, self._config())
-        self.log.events = LogEvents(advanced=self._acknowledged, rejected=lambda at, _: self._expected.cut(at))
+        self.log.owner = LogCallbacks(advanced=self._acknowledged, rejected=lambda at, _: self._expected.cut(at))
 
     def _acknowledged(self) -> None:
         expected, durable = self._expected, self.log.durable_offset

@@ -35,6 +35,7 @@ from sprawl.links.writes.way_back import (
 )
 from sprawl.metadata.image import TopicIdPartition
 from sprawl.partitions.partition import Partition
+from sprawl.partitions.watchers import WatchCallback
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all
@@ -75,7 +76,7 @@ class WrittenPartition:
         self.place = partition.topic, partition.index
         self.start = start
         """Offset at which it was promoted."""
-        self._wake = wake
+        self.watcher = WatchCallback(lambda: wake(self))
         self.way_back = WayBack(spare)
         self.lag = WayBackLag(start)
         self.broker = -1
@@ -106,9 +107,6 @@ class WrittenPartition:
             return self.partition.high_watermark > self.left_behind.first
         return not self.stopped
 
-    def wake(self) -> None:
-        self._wake(self)
-
     def lose(self, problem: str) -> None:
         """Forgets the leader and the end at the former source."""
         self.broker = -1
@@ -137,14 +135,14 @@ class BackWriter:
         if written is None or written.partition is not partition or written.start != start:
             self.leave(key)
             written = self.partitions[key] = WrittenPartition(partition, start, self._spare, self._begin)
-            partition.watchers.add(written)
+            partition.watchers.add(written.watcher)
             self._begin(written)
             self._due.set()
 
     def leave(self, key: TopicIdPartition) -> None:
         written = self.partitions.pop(key, None)
         if written is not None:
-            written.partition.watchers.remove(written)
+            written.partition.watchers.remove(written.watcher)
             written.lose("")
 
     async def run(self) -> None:

@@ -13,7 +13,7 @@ import os
 import tempfile
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
 from pathlib import Path
@@ -104,12 +104,11 @@ class RealFile:
 
     def write_at(self, offset: int, data: Buffer) -> None:
         self._check_open()
-        left = memoryview(data)
-        while left:
-            wrote = os.pwrite(self._fd, left, offset)
+        while data:
+            wrote = os.pwrite(self._fd, data, offset)
             if wrote == 0:
                 raise OSError(errno.EIO, "the file takes no more bytes", self.path)
-            left = left[wrote:]
+            data = data[wrote:]
             offset += wrote
             self._size = max(self._size, offset)
         self._written_ns = time.time_ns()
@@ -151,7 +150,7 @@ class RealFile:
             return ready
         return await self._in_thread(self._readers, lambda: _read_all(self._fd, offset, size))
 
-    def sync(self) -> Awaitable[None]:
+    def sync(self) -> asyncio.Future[None]:
         self._check_open()
         return self._meter.timed(self._kernel.start(self._fd) or self._in_thread(self._syncers, self._sync_data))
 

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sprawl.runtime.clock import Clock
 from sprawl.runtime.interface import KeyValueStore, SmallState, Worker
-from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.runtime.real.network import RealNetwork
@@ -113,16 +112,6 @@ class RealClock(Clock):
         return time.time_ns() // 1_000_000
 
     monotonic = staticmethod(time.monotonic)
-
-    def agreed_ms(self) -> int:
-        """Asked several times for each request, so the usual case calls nothing else."""
-        wall_ms, majority_ms = time.time_ns() // 1_000_000, self._majority_ms
-        if majority_ms is None or abs(wall_ms - majority_ms - int(time.monotonic() * 1000)) <= AGREEMENT_MS:
-            return wall_ms
-        return super().agreed_ms()
-
-    def latest_ms(self) -> int:
-        return max(self.agreed_ms(), time.time_ns() // 1_000_000)
 
     def asleep_ms(self) -> int:
         if not hasattr(time, "CLOCK_BOOTTIME"):

@@ -7,13 +7,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Coroutine
-from dataclasses import dataclass
+from dataclasses import replace
 from random import Random
 from types import SimpleNamespace
 from typing import Any, Final, TypeVar
 
 from crc32c import crc32c
 
+from sprawl.config.topics import TopicConfig
 from sprawl.partitions.append import check_import
 from sprawl.partitions.fetcher import append_fetched
 from sprawl.reading.batches import StoredBatches
@@ -73,22 +74,14 @@ def with_checksums(data: bytes) -> bytearray:
 # -- produced ----------------------------------------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class _Rules:
-    compacts: bool = False
-    compression_type: str = "producer"
-    compression_level: int | None = None
-    log_append_time: bool = False
-    message_timestamp_before_max_ms: int = 2**63 - 1
-    message_timestamp_after_max_ms: int = 3_600_000
-    max_decompressed_message_bytes: int = _MOST_DECOMPRESSED
+_DEFAULT_RULES: Final = TopicConfig(max_decompressed_message_bytes=_MOST_DECOMPRESSED).append_rules
 
 
 _RULES: Final = (
-    _Rules(),
-    _Rules(compacts=True, message_timestamp_before_max_ms=86_400_000),
-    _Rules(compression_type="gzip"),
-    _Rules(compression_type="uncompressed", log_append_time=True),
+    _DEFAULT_RULES,
+    replace(_DEFAULT_RULES, compacts=True, message_timestamp_before_max_ms=86_400_000),
+    replace(_DEFAULT_RULES, compression_type="gzip"),
+    replace(_DEFAULT_RULES, compression_type="uncompressed", log_append_time=True),
 )
 
 

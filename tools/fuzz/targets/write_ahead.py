@@ -5,7 +5,7 @@ from __future__ import annotations
 from random import Random
 from typing import Final
 
-from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame, read_laps
+from sprawl.storage.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame, read_laps
 from tools.fuzz.verdicts import FuzzTarget
 
 _LAP: Final = LapName(1, b"saltsalt", 0)
@@ -25,7 +25,9 @@ def _read(data: bytes) -> None:
 def _sample(rng: Random) -> bytes:
     data = b""
     for _ in range(rng.randint(1, 4)):
-        entries = [(rng.randbytes(28), 0, position, rng.randbytes(20)) for position in range(rng.randint(1, 3))]
+        entries = [
+            LoggedBatches(rng.randbytes(28), 0, position, rng.randbytes(20)) for position in range(rng.randint(1, 3))
+        ]
         data += pack_frame(_LAP.salt, Synced(_LAP.number, len(data)), entries)
     return data
 

@@ -12,7 +12,7 @@ MUTANTS: Final = (
     Mutant(
         "records-expire-by-a-wrong-clock",
         "sprawl.runtime.clock:Clock.expiry_ms",
-        "return 0 if self.in_doubt else self.wall_ms()",
+        "return 0 if self._doubts(wall_ms) else wall_ms",
         "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),
     ),
@@ -43,7 +43,7 @@ MUTANTS: Final = (
         "durable-before-the-sync",
         "sprawl.storage.flusher:LogFlusher._settle",
         "self._direct_offset = self._tail.written_offset",
-        "log.mark_durable(log.written_offset); log.events.advanced()",
+        "log.mark_durable(log.written_offset); log.owner.log_advanced()",
         kinds=(FaultKind.BLACKOUT, FaultKind.SLOW_DISK),
         world=RECORDS,
     ),
