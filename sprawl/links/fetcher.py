@@ -39,7 +39,7 @@ from sprawl.links.rate import LinkRate
 from sprawl.links.source import SourceCluster
 from sprawl.links.staleness import LOST_SUCCESSORS, why_stale
 from sprawl.metadata.image import TopicIdPartition
-from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key, topic_id_of
 from sprawl.partitions.fetcher import append_fetched, begin_with_batch, fill_gap
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.partition import Partition
@@ -150,19 +150,19 @@ class MirrorFetcher:
         self._followed = FollowedPartitions[MirrorPartition](self._requests, clock, _BACKOFF)
         self._names: dict[UUID, str] = {}
         self._ids: dict[str, UUID] = {}
-        self._starts: dict[TopicIdPartition, int] = {}
+        self._starts: dict[FetchKey, int] = {}
         """Beginnings of logs at the source that are not taken over yet."""
-        self._left: set[TopicIdPartition] = set()
+        self._left: set[FetchKey] = set()
         """Partitions that were left since the last request, so that the source still has them in the session."""
 
     def follow(self, key: TopicIdPartition, mirror: MirrorPartition) -> None:
-        self._followed.add(key, mirror)
+        self._followed.add(fetch_key(*key), mirror)
         self._names[key[0]] = mirror.partition.topic
         self._ids[mirror.partition.topic] = key[0]
 
     def leave(self, key: TopicIdPartition) -> None:
-        self._followed.remove(key)
-        self._left.add(key)
+        self._followed.remove(fetch_key(*key))
+        self._left.add(fetch_key(*key))
 
     async def run(self) -> None:
         """Fetches until it is cancelled."""
@@ -202,7 +202,7 @@ class MirrorFetcher:
         self._requests.forget()
         for key, mirror in list(self._followed.all.items()):
             mirror.problem = reason
-            self._events.moved(key)
+            self._events.moved((topic_id_of(key), key[1]))
         await sleep(_BACKOFF)
 
     def _with_names(self, request: FetchRequest) -> FetchRequest:
@@ -218,8 +218,7 @@ class MirrorFetcher:
             if key in self._followed.paused or not mirror.partition.leading:
                 self._requests.leave_out(key)
                 continue
-            place = FetchPlace(mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
-            self._requests.fetch_from(key, place)
+            self._requests.fetch_from(key, mirror.next_offset, mirror.source_epoch, mirror.last_fetched_epoch, -1)
 
     # -- taking answers ---------------------------------------------------------------------------------------------
 
@@ -240,7 +239,7 @@ class MirrorFetcher:
                 if is_old:
                     epoch = mirror.shift.to_there(max(partition.log.last_epoch, 0))  # these records have none
                     data.records = await self._source.in_thread(
-                        partial(converted, data.records or b"", place.offset, epoch)
+                        partial(converted, data.records or b"", place.fetch_offset, epoch)
                     )
                 step = next_step(_end_of(mirror), data)
                 bounds = None
@@ -251,7 +250,7 @@ class MirrorFetcher:
                         continue
                 async with partition.replica.lock:
                     follows = partition.leading and partition.config.sprawl_link  # it may have been promoted
-                    if follows and mirror.next_offset == place.offset:
+                    if follows and mirror.next_offset == place.fetch_offset:
                         end = _end_of(mirror)
                         step = next_step(end, data) if bounds is None else within_bounds(end, *bounds)
                         if bounds is not None and isinstance(step, Append):
@@ -267,7 +266,7 @@ class MirrorFetcher:
                 mirror.problem = reason
                 self._followed.pause(key)
 
-    async def _carry_out(self, key: TopicIdPartition, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
+    async def _carry_out(self, key: FetchKey, mirror: MirrorPartition, step: Step, data: PartitionData) -> None:
         """Raises `ApiError`, `ClientError`, `ProtocolError`, `OSError`, `ValueError`."""
         partition = mirror.partition
         match step:
@@ -305,7 +304,7 @@ class MirrorFetcher:
                 await self._fill_gap(partition, offset)
             case LocateAgain(error):
                 self._followed.pause(key)
-                self._events.moved(key)
+                self._events.moved((topic_id_of(key), key[1]))
                 mirror.problem = f"the source answers {error.name}"
             case TryLater(error):
                 raise ApiError(error, f"the source answers {error.name}")

@@ -9,23 +9,27 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import islice
-from typing import NamedTuple
+from typing import Final
 from uuid import UUID
 
-from sprawl.metadata.image import TopicIdPartition
+from sprawl_protocol.field_io import uuid_of
 from sprawl_protocol.messages import FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState
 
-_LARGEST_EPOCH = 2**31 - 1
-_AT_ONCE = 256
+_LARGEST_EPOCH: Final = 2**31 - 1
+_AT_ONCE: Final = 256
 """New partitions that one request names. The leader needs a few milliseconds for them."""
 
 
-class FetchPlace(NamedTuple):
-    offset: int
-    leader_epoch: int
-    last_fetched_epoch: int
-    start: int
-    """Start of this replica (`Replica.start_for_leader`)."""
+FetchKey = tuple[int, int]
+"""A topic's id as a number, and a partition's index. A batch takes seven lookups, and a `UUID` hashes in Python."""
+
+
+def fetch_key(topic_id: UUID, index: int) -> FetchKey:
+    return topic_id.int, index
+
+
+def topic_id_of(key: FetchKey) -> UUID:
+    return uuid_of(key[0].to_bytes(16, "big"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,19 +52,28 @@ class FetchRequests:
         self._epoch = 0
         self._may_go_on = True
         """False if the leader keeps no session. Then each request must name all."""
-        self.places: dict[TopicIdPartition, FetchPlace] = {}
+        self.places: dict[FetchKey, FetchPartition] = {}
         """All that is fetched. Changed by `fetch_from` and `leave_out` only."""
-        self._changed: dict[TopicIdPartition, FetchPlace] = {}
+        self._changed: dict[FetchKey, FetchPartition] = {}
         """Later places of partitions in the session. The next request names all, or the leader would send their records
         again."""
-        self._new: dict[TopicIdPartition, FetchPlace] = {}
+        self._new: dict[FetchKey, FetchPartition] = {}
         """Partitions that are not in the session yet."""
-        self._gone: dict[TopicIdPartition, None] = {}
+        self._gone: dict[FetchKey, None] = {}
         """Partitions that the leader must take out of the session."""
 
-    def fetch_from(self, key: TopicIdPartition, place: FetchPlace) -> None:
+    def fetch_from(self, key: FetchKey, offset: int, leader_epoch: int, last_fetched_epoch: int, start: int) -> None:
+        """`start`: that of this replica (`Replica.start_for_leader`)."""
+        place = FetchPartition(
+            partition=key[1],
+            current_leader_epoch=leader_epoch,
+            fetch_offset=offset,
+            last_fetched_epoch=last_fetched_epoch,
+            log_start_offset=start,
+            partition_max_bytes=self._pace.partition_max_bytes,
+        )
         before = self.places.get(key)
-        if before == place:
+        if before is not None and before == place:
             return
         self.places[key] = place
         if before is None:
@@ -70,12 +83,12 @@ class FetchRequests:
             is_new = bool(self._new) and key in self._new
         (self._new if is_new else self._changed)[key] = place
 
-    def leave_out(self, key: TopicIdPartition) -> None:
+    def leave_out(self, key: FetchKey) -> None:
         if self.places.pop(key, None) is not None and self._new.pop(key, None) is None:
             self._changed.pop(key, None)
             self._gone[key] = None
 
-    def asked(self, key: TopicIdPartition) -> FetchPlace | None:
+    def asked(self, key: FetchKey) -> FetchPartition | None:
         """Returns the place to which an answer belongs; None if the leader was not asked for the partition."""
         return None if self._new and key in self._new else self.places.get(key)
 
@@ -89,20 +102,20 @@ class FetchRequests:
     def request(self, broker_epoch: int) -> FetchRequest:
         """Returns a request with what has changed since the last one. It does not wait if it cannot name all."""
         topics: list[FetchTopic] = []
-        latest: UUID | None = None
+        latest = -1
         if self._new:
             added = dict(islice(self._new.items(), _AT_ONCE if self._may_go_on else None))
             self._changed.update(added)
             for key in added:
                 del self._new[key]
-        for (topic_id, index), place in self._changed.items():
-            if topic_id is not latest:  # equal ids in several objects make several lists, which does no harm
-                latest = topic_id
-                topics.append(FetchTopic(topic_id=topic_id))
-            topics[-1].partitions.append(self._partition(index, place))
-        forgotten: dict[UUID, ForgottenTopic] = {}
-        for topic_id, index in self._gone:
-            forgotten.setdefault(topic_id, ForgottenTopic(topic_id=topic_id)).partitions.append(index)
+        for key, place in self._changed.items():
+            if key[0] != latest:  # a topic may get several lists, which does no harm
+                latest = key[0]
+                topics.append(FetchTopic(topic_id=topic_id_of(key)))
+            topics[-1].partitions.append(place)
+        forgotten: dict[int, ForgottenTopic] = {}
+        for key in self._gone:
+            forgotten.setdefault(key[0], ForgottenTopic(topic_id=topic_id_of(key))).partitions.append(key[1])
         self._changed.clear()
         self._gone.clear()
         return FetchRequest(
@@ -125,13 +138,3 @@ class FetchRequests:
             self.forget()
         else:
             self._epoch = 1 if self._epoch == _LARGEST_EPOCH else self._epoch + 1
-
-    def _partition(self, index: int, place: FetchPlace) -> FetchPartition:
-        return FetchPartition(
-            partition=index,
-            current_leader_epoch=place.leader_epoch,
-            fetch_offset=place.offset,
-            last_fetched_epoch=place.last_fetched_epoch,
-            log_start_offset=place.start,
-            partition_max_bytes=self._pace.partition_max_bytes,
-        )

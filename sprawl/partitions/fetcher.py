@@ -17,8 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
-from sprawl.metadata.image import TopicIdPartition
-from sprawl.partitions.fetch_requests import FetchPace, FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchKey, FetchPace, FetchRequests, fetch_key
 from sprawl.partitions.followed import SESSION_LOST, FollowedPartitions
 from sprawl.partitions.insync import NO_ROOM
 from sprawl.partitions.partition import Partition
@@ -30,8 +29,9 @@ from sprawl.storage.log import Log
 from sprawl.wire.client import ClientError
 from sprawl.wire.peers import PeerConnections
 from sprawl_protocol.batches import HEADER_SIZE, empty_batch
+from sprawl_protocol.buffers import cut
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.messages import EpochEndOffset, FetchResponse, PartitionData
+from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
 from sprawl_protocol.primitives import Buffer
 from sprawl_protocol.records import BatchHeader, check_crc, read_header
 
@@ -46,7 +46,8 @@ _AT_ONCE: Final = 500
 """Batches that are appended in one turn of the event loop: about 3 ms, however small they are."""
 _FEW_BATCHES: Final = _AT_ONCE * HEADER_SIZE
 """Bytes of records that cannot hold more than `_AT_ONCE` batches."""
-_NO_DIVERGENCE: Final = EpochEndOffset()
+_NO_DIVERGENCE: Final = PartitionData().diverging_epoch
+"""All rows without that tagged field share this object."""
 _METADATA_DIFFERS: Final = frozenset(
     {
         ErrorCode.UNKNOWN_TOPIC_ID,
@@ -73,15 +74,16 @@ class ReplicaFetcher:
         self._leader = leader
         self._throttle = throttle
         self._peers = peers
+        self._clock = clock
         self._broker_epoch = broker_epoch
         self._pace = pace
         self._requests = FetchRequests(node_id, pace)
         self._followed = FollowedPartitions[Partition](self._requests, clock, pace.backoff)
-        self._copying: dict[TopicIdPartition, Partition] = {}
+        self._copying: dict[FetchKey, Partition] = {}
         """Partitions that are not in sync yet. The throttle may hold them up."""
         self._throttle_state = throttle.state
         """The state at the last look. All of these are looked at again if it changes."""
-        self._full: set[TopicIdPartition] = set()
+        self._full: set[FetchKey] = set()
         """Partitions for whose records the disk had no space."""
 
     def __len__(self) -> int:
@@ -89,15 +91,15 @@ class ReplicaFetcher:
 
     def add(self, partition: Partition) -> None:
         """Follows a partition, or goes on with it in another role."""
-        self._followed.add((partition.topic_id, partition.index), partition)
+        self._followed.add(fetch_key(partition.topic_id, partition.index), partition)
 
     def remove(self, partition: Partition) -> None:
-        key = (partition.topic_id, partition.index)
+        key = fetch_key(partition.topic_id, partition.index)
         self._followed.remove(key)
         self._copying.pop(key, None)
         self._full.discard(key)
 
-    def log_changed(self, key: TopicIdPartition) -> None:
+    def log_changed(self, key: FetchKey) -> None:
         """Looks at a partition again before the next fetch, because its log has changed by itself."""
         self._followed.changed(key)
 
@@ -176,9 +178,7 @@ class ReplicaFetcher:
                 self._requests.leave_out(key)
                 continue
             end = log_.log_end_offset
-            self._requests.fetch_from(
-                key, FetchPlace(end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader)
-            )
+            self._requests.fetch_from(key, end, replica.leader_epoch, log_.last_epoch, replica.start_for_leader)
             if log_.durable_offset < end:
                 undurable.append((partition, end))
         return undurable
@@ -189,7 +189,7 @@ class ReplicaFetcher:
         for partition, end in fetched:
             if partition.log.durable_offset >= end and partition.log.failed is None:
                 continue  # one sync mostly serves all partitions
-            key = (partition.topic_id, partition.index)
+            key = fetch_key(partition.topic_id, partition.index)
             try:
                 await partition.replica.until_durable()
             except ApiError as problem:
@@ -207,6 +207,7 @@ class ReplicaFetcher:
     async def _take(self, answer: FetchResponse) -> None:
         """Appends the batches of all partitions in one pass. Only what may have to wait takes its replica's lock."""
         failed: dict[object, list[tuple[Partition, Exception]]] = {}
+        heard_ms = self._clock.expiry_ms()
         steps = 0
         for key, partition, place, data in self._followed.answered(answer):
             if steps >= _AT_ONCE:
@@ -222,7 +223,7 @@ class ReplicaFetcher:
                 if data.records:  # a high watermark alone does not change what is fetched next
                     self._followed.changed(key)
                     self._throttle.took(partition, len(data.records))
-                    steps += _append_some(partition, memoryview(data.records), 0, fills_gaps=False)[1]
+                    steps += _append_some(partition, data.records, 0, fills_gaps=False, heard_ms=heard_ms)[1]
                 partition.replica.take_offsets(data.high_watermark, data.log_start_offset)
             except (ApiError, ProtocolError, OSError, ValueError) as problem:
                 kind = problem.code if isinstance(problem, ApiError) else type(problem)
@@ -235,14 +236,18 @@ class ReplicaFetcher:
             level = logging.INFO if what in _METADATA_DIFFERS else logging.WARNING
             log.log(level, "%s%s: not fetched from the leader, retrying: %s", first, others, reason)
 
-    def _is_as_asked(self, partition: Partition, place: FetchPlace) -> bool:
+    def _is_as_asked(self, partition: Partition, place: FetchPartition) -> bool:
         """Returns False if the leader has changed since the request, or a full disk has taken records back."""
         replica = partition.replica
-        if replica.leader != self._leader or replica.leader_epoch != place.leader_epoch or replica.insync is not None:
+        if (
+            replica.leader != self._leader
+            or replica.leader_epoch != place.current_leader_epoch
+            or replica.insync is not None
+        ):
             return False
-        return partition.log.log_end_offset == place.offset
+        return partition.log.log_end_offset == place.fetch_offset
 
-    async def _take_one(self, partition: Partition, place: FetchPlace, data: PartitionData) -> int:
+    async def _take_one(self, partition: Partition, place: FetchPartition, data: PartitionData) -> int:
         """Returns the number of batches that it has read. Raises `ApiError`, `ProtocolError`, `OSError`."""
         if not self._is_as_asked(partition, place):
             return 0
@@ -257,7 +262,7 @@ class ReplicaFetcher:
             self._throttle.took(partition, len(data.records))
             if partition.log.full:
                 # The leader's log start still counts: deleting records makes room.
-                self._followed.pause((partition.topic_id, partition.index))
+                self._followed.pause(fetch_key(partition.topic_id, partition.index))
             else:
                 await begin_with_batch(partition, data.records, data.log_start_offset)
                 batches = await append_fetched(partition, data.records)
@@ -333,7 +338,7 @@ class ReplicaFetcher:
 def _only_appends(partition: Partition, data: PartitionData) -> bool:
     """Returns True if an answer has at most a few batches for a log that can take them now, as nearly all do."""
     log_ = partition.log
-    if data.error_code or data.diverging_epoch != _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
+    if data.error_code or data.diverging_epoch is not _NO_DIVERGENCE or log_.full or partition.replica.lock.locked():
         return False
     return not data.records or (len(data.records) <= _FEW_BATCHES and _has_records(log_, data.log_start_offset))
 
@@ -378,10 +383,12 @@ async def append_fetched(partition: Partition, records: Buffer, *, fills_gaps: b
     return batches
 
 
-def _append_some(partition: Partition, held: memoryview, position: int, *, fills_gaps: bool) -> tuple[int, int]:
+def _append_some(
+    partition: Partition, held: Buffer, position: int, *, fills_gaps: bool, heard_ms: int | None = None
+) -> tuple[int, int]:
     """Appends up to `_AT_ONCE` batches, and skips those below the log end. Returns the next position and their number.
 
-    Raises as `append_fetched`."""
+    `heard_ms`: as for `Log.append_batch`. Raises as `append_fetched`."""
     if fills_gaps:
         fill_gap(partition, read_header(held, position).base_offset)
     end, begin, leader_epoch = partition.log.log_end_offset, position, partition.leader_epoch
@@ -412,7 +419,7 @@ def _append_some(partition: Partition, held: memoryview, position: int, *, fills
         due = max(next_offset, end)
         position += header.size
     if found:
-        partition.log.append_replicated(held[begin:position], found)
+        partition.log.append_replicated(cut(held, begin, position), found, heard_ms=heard_ms)
     return position, len(found)
 
 
@@ -470,7 +477,7 @@ class ReplicaFetchers:
         """Tells the leader of a change that did not come from it, with the next fetch."""
         running = self._running.get(replica.leader)
         if running is not None:
-            running[0].log_changed((replica.log.topic_id, replica.log.partition))
+            running[0].log_changed(fetch_key(replica.log.topic_id, replica.log.partition))
 
     def _fetcher(self, leader: int) -> ReplicaFetcher:
         running = self._running.get(leader)

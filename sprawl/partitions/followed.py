@@ -11,12 +11,11 @@ from collections import OrderedDict
 from collections.abc import Iterator
 from typing import Final, Generic, TypeVar
 
-from sprawl.metadata.image import TopicIdPartition
-from sprawl.partitions.fetch_requests import FetchPlace, FetchRequests
+from sprawl.partitions.fetch_requests import FetchKey, FetchRequests, fetch_key
 from sprawl.runtime import Clock
 from sprawl.runtime.pauses import set_within
 from sprawl_protocol.errors import ErrorCode
-from sprawl_protocol.messages import FetchResponse, PartitionData
+from sprawl_protocol.messages import FetchPartition, FetchResponse, PartitionData
 
 P = TypeVar("P")
 
@@ -38,34 +37,34 @@ class FollowedPartitions(Generic[P]):
         self._requests = requests
         self._clock = clock
         self._backoff = backoff
-        self.all: dict[TopicIdPartition, P] = {}
-        self.paused: OrderedDict[TopicIdPartition, float] = OrderedDict()
+        self.all: dict[FetchKey, P] = {}
+        self.paused: OrderedDict[FetchKey, float] = OrderedDict()
         """Partitions that must not be fetched before the given time; the earliest first."""
-        self._changes: dict[TopicIdPartition, P] = {}
+        self._changes: dict[FetchKey, P] = {}
         self._added = asyncio.Event()
 
-    def add(self, key: TopicIdPartition, partition: P) -> None:
+    def add(self, key: FetchKey, partition: P) -> None:
         """Follows a partition, or goes on with it in another role."""
         self.all[key] = self._changes[key] = partition
         self.paused.pop(key, None)
         self._added.set()
 
-    def remove(self, key: TopicIdPartition) -> None:
+    def remove(self, key: FetchKey) -> None:
         for known in (self.all, self._changes, self.paused):
             known.pop(key, None)
         self._requests.leave_out(key)
 
-    def changed(self, key: TopicIdPartition) -> None:
+    def changed(self, key: FetchKey) -> None:
         partition = self.all.get(key)
         if partition is not None:
             self._changes[key] = partition
 
-    def pause(self, key: TopicIdPartition) -> None:
+    def pause(self, key: FetchKey) -> None:
         """Tries a partition again later. Thousands take turns, because a leader that starts refuses all of them."""
         self.paused[key] = self._clock.monotonic() + self._backoff + len(self.paused) * _PAUSE_EACH
         self.paused.move_to_end(key)
 
-    def take_changes(self) -> dict[TopicIdPartition, P]:
+    def take_changes(self) -> dict[FetchKey, P]:
         """Returns the partitions that have changed since the last call, or whose pause is over."""
         self._added.clear()
         while self.paused and next(iter(self.paused.values())) <= self._clock.monotonic():
@@ -77,11 +76,11 @@ class FollowedPartitions(Generic[P]):
         """Waits until the next attempt is due, or until a partition is added."""
         await set_within(self._added, self._backoff if self.all else None)
 
-    def answered(self, answer: FetchResponse) -> Iterator[tuple[TopicIdPartition, P, FetchPlace, PartitionData]]:
+    def answered(self, answer: FetchResponse) -> Iterator[tuple[FetchKey, P, FetchPartition, PartitionData]]:
         """Yields the partitions of an answer that are still followed, with the places that were asked for."""
         for topic in answer.responses:
             for data in topic.partitions:
-                key = (topic.topic_id, data.partition_index)
+                key = fetch_key(topic.topic_id, data.partition_index)
                 partition, place = self.all.get(key), self._requests.asked(key)
                 if partition is not None and place is not None:
                     yield key, partition, place, data

@@ -115,7 +115,7 @@ class _FollowedLog:
 
     log_end_offset = 0
 
-    def append_replicated(self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], **_: bool) -> None:
+    def append_replicated(self, buffer: memoryview, batches: list[tuple[int, BatchHeader]], **_: object) -> None:
         for position, header in batches:
             if header.max_timestamp < header.base_timestamp:
                 newest_timestamp(buffer, position, header)
