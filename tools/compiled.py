@@ -87,6 +87,7 @@ MODULES: Final = """
     sprawl.wire.pacing
     sprawl.wire.pipeline
     sprawl.wire.produce_turns
+    sprawl_protocol.asking
     sprawl_protocol.batches
     sprawl_protocol.buffers
     sprawl_protocol.contents
@@ -94,7 +95,6 @@ MODULES: Final = """
     sprawl_protocol.framing
     sprawl_protocol.produced
     sprawl_protocol.produced_compression
-    sprawl_protocol.repeated
     sprawl_protocol.rows.base
     sprawl_protocol.rows.classes
     sprawl_protocol.rows.codec

@@ -75,7 +75,7 @@ def test_both_builds_accept_the_same_fuzzed_files(build: Path) -> None:
     assert output_of(PARSERS, build) == output_of(PARSERS, SOURCE)
 
 
-@pytest.mark.parametrize("file", ["testing/test_faults.py", "protocol/test_row_codec.py", "protocol/test_items.py"])
+@pytest.mark.parametrize("file", ["testing/test_faults.py", "protocol/test_row_codec.py", "protocol/test_framing.py"])
 def test_unit_tests_pass_on_the_compiled_build(build: Path, file: str) -> None:
     """Users run `sprawl.testing` from compiled wheels, and rows have other classes there."""
     arguments = ["-q", "-x", "-p", "no:cacheprovider", "-o", "pythonpath=", "--import-mode=importlib"]

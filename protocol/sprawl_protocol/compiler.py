@@ -69,7 +69,7 @@ def compile_framer(cls: type[Response], version: int) -> Callable[[Any, int], li
 # -- what emitted code calls -------------------------------------------------------------------------------------
 
 
-def read_varint(buf: memoryview, pos: int) -> tuple[int, int]:
+def read_varint(buf: Buffer, pos: int) -> tuple[int, int]:
     value = shift = 0
     while True:
         byte = buf[pos]

@@ -20,9 +20,9 @@ from librt.strings import (
     write_i32_be,
     write_i64_be,
 )
-from mypy_extensions import mypyc_attr
+from mypy_extensions import i64, mypyc_attr
 
-from sprawl_protocol.buffers import SMALL_BYTES
+from sprawl_protocol.buffers import SMALL_BYTES, window
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.primitives import MAX_TEXT_BYTES, MAX_VARINT_BYTES, NO_ID, NULL, Buffer
@@ -96,7 +96,7 @@ def unsupported(name: str) -> NoReturn:
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class FieldReader:
     """Reads one message. All methods raise `ProtocolError`.
 
@@ -105,37 +105,37 @@ class FieldReader:
 
     def __init__(self, buffer: Buffer, offset: int, flexible: bool, free_allocation: int) -> None:
         self._buffer = buffer
-        self._size = len(buffer)
+        self._size: i64 = len(buffer)
         self._flexible = flexible
-        self._budget = max(free_allocation, ALLOCATION_FACTOR * self._size)
+        self._budget: i64 = max(free_allocation, ALLOCATION_FACTOR * len(buffer))
         """Bytes of memory that further objects may take."""
-        self._position = offset
-        self._window = bytes(buffer) if self._size <= SMALL_BYTES else b""
-        self._window_start = 0
+        self._position: i64 = offset
+        self._window = window(buffer, 0, _SHORT_WINDOW)
+        self._window_start: i64 = 0
+        self._window_end: i64 = len(self._window)
 
-    def _take(self, size: int) -> int:
+    def _take(self, size: i64) -> i64:
         """Passes `size` bytes, and returns their index in the window, which may be a new one."""
-        index = self._position - self._window_start
-        if index + size > len(self._window):
+        start = self._position
+        if start + size > self._window_end:
             self._move_window(size)
-            index = 0
-        self._position += size
-        return index
+        self._position = start + size
+        return start - self._window_start
 
-    def _move_window(self, needed: int) -> None:
+    def _move_window(self, needed: i64) -> None:
         start = self._position
         if start + needed > self._size:
             raise ProtocolError("the message ends too early")
-        is_used_up = 0 < start - self._window_start <= len(self._window)
-        size = needed + (_LONG_WINDOW if is_used_up else _SHORT_WINDOW)
-        self._window = bytes(self._buffer[start : start + size])
+        has_skipped = start > self._window_end
+        self._window = window(self._buffer, start, needed + (_SHORT_WINDOW if has_skipped else _LONG_WINDOW))
         self._window_start = start
+        self._window_end = start + len(self._window)
 
     def _bytes(self, size: int) -> bytes:
-        index = self._take(size)
+        index: int = self._take(size)
         return self._window[index : index + size]
 
-    def _check_length(self, length: int, least: int) -> None:
+    def _check_length(self, length: i64, least: i64) -> None:
         """Refuses a number of things that cannot follow, if each takes `least` bytes."""
         left = self._size - self._position
         if length < 0 or length * least > left:
@@ -158,9 +158,9 @@ class FieldReader:
         return read_i64_be(self._window, index)
 
     def varint(self) -> int:
-        value = 0
+        value: i64 = 0
         for shift in range(0, 7 * MAX_VARINT_BYTES, 7):
-            byte = self.int8()
+            byte: i64 = self.int8()
             value |= (byte & 0x7F) << shift
             if byte >= 0:
                 if value >> 32:
@@ -201,7 +201,7 @@ class FieldReader:
         """Returns the unchecked length of an array or of records."""
         return self.varint() - 1 if self._flexible else self.int32()
 
-    def admit_elements(self, count: int, least: int, cost: int) -> None:
+    def admit_elements(self, count: i64, least: i64, cost: i64) -> None:
         """Checks an array before it is made. An element takes `least` bytes of the message, and `cost` of memory."""
         self._check_length(count, least)
         if cost > ALLOCATION_FACTOR * least:
@@ -245,7 +245,7 @@ class FieldReader:
 
 
 @final
-@mypyc_attr(acyclic=True)
+@mypyc_attr(acyclic=True, free_list_len=1)
 class FieldWriter:
     """Writes one message. A number that does not fit its field raises `struct.error`, as in `compiler.py`."""
 

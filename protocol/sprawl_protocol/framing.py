@@ -22,11 +22,15 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from librt.strings import read_i16_be, read_i32_be
+from mypy_extensions import mypyc_attr
+
+from sprawl_protocol.buffers import SMALL_BYTES, window
 from sprawl_protocol.compiler import read_varint
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import REQUESTS
-from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.primitives import INT32_MAX, Buffer
 
 DEFAULT_MAX_FRAME: Final = 100 * 1024 * 1024
 SCRATCH_BYTES: Final = 64 * 1024
@@ -42,15 +46,16 @@ UNEXPECTED_PROXY_HEADER: Final = (
     "sprawl.trusted.proxies, or turn its header off"
 )
 
-_LENGTH: Final = struct.Struct(">i")
+_LENGTH_BYTES: Final = 4
 _FRAME_HEAD: Final = struct.Struct(">ii")
-_REQUEST_HEAD: Final = struct.Struct(">hhih")
+_CLIENT_ID_AT: Final = 10
+"""API key, version, correlation id and the length of the client id come first in a request."""
 _FLEXIBLE: Final = {
-    int(key): range(request.FLEXIBLE_FROM, request.MAX_VERSION + 1)
+    int(key): (request.FLEXIBLE_FROM, request.MAX_VERSION)
     for key, request in REQUESTS.items()
     if request.FLEXIBLE_FROM is not None
 }
-"""The versions whose request headers have tagged fields behind the client id."""
+"""The first and the last version whose request headers have tagged fields behind the client id."""
 _HTTP_WORDS: Final = (b"GET ", b"POST", b"HEAD", b"PUT ", b"OPTI", b"DELE", b"CONN", b"PATC")
 _HTTP_ANSWER: Final = b"HTTP"
 _TLS_HANDSHAKE: Final = b"\x16\x03"
@@ -60,6 +65,7 @@ _LEAST: Final = 64 * 1024
 _KEPT: Final = 8 * 1024 * 1024
 
 
+@mypyc_attr(acyclic=True, free_list_len=1)
 class FrameHeader:
     """Header of a request. `body` is the start of the request in the frame."""
 
@@ -73,32 +79,47 @@ class FrameHeader:
         self.body = body
 
 
-def parse_request_header(frame: memoryview) -> FrameHeader:
+def api_key_of(frame: Buffer) -> int:
+    """Returns the API key of a request, or -1 if the frame is too short."""
+    head = window(frame, 0, 2)
+    if len(head) < 2:
+        return -1
+    return read_i16_be(head, 0)
+
+
+def parse_request_header(frame: Buffer) -> FrameHeader:
     """The header of a request of any API and version, known or not. Raises `ProtocolError`.
 
     For an API or version that is not known, `body` means nothing: whether tagged fields follow cannot be told.
     """
-    try:
-        api_key, api_version, correlation_id, length = _REQUEST_HEAD.unpack_from(frame)
-    except struct.error:
-        raise ProtocolError(f"a frame of {len(frame)} bytes is too short for a request header") from None
-    body = _REQUEST_HEAD.size
+    head = window(frame, 0, _CLIENT_ID_AT)
+    if len(head) < _CLIENT_ID_AT:
+        raise ProtocolError(f"a frame of {len(frame)} bytes is too short for a request header")
+    api_key: int = read_i16_be(head, 0)
+    api_version: int = read_i16_be(head, 2)
+    correlation_id: int = read_i32_be(head, 4)
+    length: int = read_i16_be(head, 8)
+    body = _CLIENT_ID_AT
     client_id = None
     if length >= 0:
         end = body + length
         if end > len(frame):
             raise ProtocolError(f"a client id of {length} bytes where {len(frame) - body} are left")
-        client_id = str(frame[body:end], "utf-8", "replace")
+        client_id = window(frame, 0, end)[body:end].decode("utf-8", "replace")
         body = end
     elif length != -1:
         raise ProtocolError(f"a client id of length {length}")
-    if api_version in _FLEXIBLE.get(api_key, ()):
-        body = body + 1 if body < len(frame) and not frame[body] else _skip_tags(frame, body)
+    flexible = _FLEXIBLE.get(api_key)
+    if flexible is not None and flexible[0] <= api_version <= flexible[1]:
+        body = behind_tags(frame, body)
     return FrameHeader(api_key, api_version, correlation_id, client_id, body)
 
 
-def _skip_tags(frame: memoryview, pos: int) -> int:
+def behind_tags(frame: Buffer, pos: int) -> int:
+    """Returns the position behind the tagged fields of a header. Raises `ProtocolError`."""
     try:
+        if not frame[pos]:
+            return pos + 1
         count, pos = read_varint(frame, pos)
         if count * 2 > len(frame) - pos:
             raise ProtocolError(f"{count} tagged fields where {len(frame) - pos} bytes are left")
@@ -107,9 +128,9 @@ def _skip_tags(frame: memoryview, pos: int) -> int:
             size, pos = read_varint(frame, pos)
             pos += size
     except IndexError:
-        raise ProtocolError("the request header ends too early") from None
+        raise ProtocolError("the header ends too early") from None
     if pos > len(frame):
-        raise ProtocolError("the request header ends too early")
+        raise ProtocolError("the header ends too early")
     return pos
 
 
@@ -120,7 +141,7 @@ def frame_response(correlation_id: int, response: Response, version: int) -> lis
 def frame_parts(parts: Sequence[Buffer], header_version: int, correlation_id: int) -> list[Buffer]:
     """Puts the length and the header before an encoded response, as `Response.framed` does."""
     tagged = b"\0" if header_version else b""
-    size = _FRAME_HEAD.size - _LENGTH.size + len(tagged) + sum(map(len, parts))
+    size = _FRAME_HEAD.size - _LENGTH_BYTES + len(tagged) + sum(map(len, parts))
     return [_FRAME_HEAD.pack(size, correlation_id) + tagged, *parts]
 
 
@@ -197,35 +218,38 @@ class FrameReader:
         self._scratch[:head] = self._head
         return memoryview(self._scratch)[head:]
 
-    def advance(self, count: int) -> list[memoryview]:
-        """The frames that are whole now, each in writable memory of its own. Raises `ProtocolError`."""
+    def advance(self, count: int) -> list[Buffer]:
+        """Returns the frames that are whole now. Small ones are `bytes`, and others have writable memory of their own.
+
+        Raises `ProtocolError`."""
         if self._frame is not None:
             return self._advance_frame(self._frame, count)
         scratch = self._scratch
         filled = len(self._head) + count
         assert filled <= len(scratch), f"{count} bytes were written where {len(scratch) - len(self._head)} fit"
-        frames = []
+        frames: list[Buffer] = []
         pos = 0
-        while filled - pos >= _LENGTH.size:
-            (size,) = _LENGTH.unpack_from(scratch, pos)
-            if not 0 <= size <= self.max_frame:
-                raise ProtocolError(self._why_not(size, pos))
-            arrived = filled - pos - _LENGTH.size
+        while filled - pos >= _LENGTH_BYTES:
+            size = scratch[pos] << 24 | scratch[pos + 1] << 16 | scratch[pos + 2] << 8 | scratch[pos + 3]
+            if size > self.max_frame or size > INT32_MAX:
+                raise ProtocolError(self._why_not(bytes(scratch[pos : pos + _LENGTH_BYTES])))
+            arrived = filled - pos - _LENGTH_BYTES
             if arrived < size and arrived < self._most_in_head:
                 break
-            pos += _LENGTH.size
+            pos += _LENGTH_BYTES
             if size > filled - pos:
                 self._size = size
                 self._arrived = filled - pos
                 self._frame = self._room(memoryview(scratch)[pos:filled])
                 pos = filled
                 break
-            frames.append(memoryview(scratch[pos : pos + size]))
+            frame = scratch[pos : pos + size]
+            frames.append(bytes(frame) if size < SMALL_BYTES else memoryview(frame))
             pos += size
-        self._head = bytes(scratch[pos:filled])
+        self._head = bytes(scratch[pos:filled]) if pos < filled else b""
         return frames
 
-    def _advance_frame(self, frame: memoryview, count: int) -> list[memoryview]:
+    def _advance_frame(self, frame: memoryview, count: int) -> list[Buffer]:
         self._arrived += count
         assert self._arrived <= len(frame), f"{count} bytes were written, {self._arrived - len(frame)} too many"
         if self._arrived < self._size:
@@ -246,14 +270,14 @@ class FrameReader:
         room[: len(arrived)] = arrived
         return room
 
-    def _why_not(self, size: int, pos: int) -> str:
+    def _why_not(self, head: bytes) -> str:
+        size: int = read_i32_be(head, 0)
         wrong = (
             f"a frame of {size} bytes"
             if size < 0
             else f"a frame of {size} bytes; {self.max_frame} are allowed here (socket.request.max.bytes, "
             f"less before authentication)"
         )
-        head = bytes(self._scratch[pos : pos + _LENGTH.size])
         if head in PROXY_STARTS:
             return UNEXPECTED_PROXY_HEADER
         if head in _HTTP_WORDS:

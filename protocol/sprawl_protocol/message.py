@@ -184,15 +184,27 @@ class Struct(msgspec.Struct, metaclass=_Declared):
         return cls.FLEXIBLE_FROM is not None and version >= cls.FLEXIBLE_FROM
 
     @classmethod
+    def parser(cls, version: int) -> Callable[[Buffer, int, int], Any]:
+        """Returns the function behind `parse`."""
+        if version not in cls._parsers:
+            cls._parsers[version] = _compile(cls, version, "parse")
+        return cls._parsers[version]
+
+    @classmethod
+    def builder(cls, version: int) -> Callable[[Any], list[Buffer]]:
+        """Returns the function behind `build`."""
+        if version not in cls._builders:
+            cls._builders[version] = _compile(cls, version, "build")
+        return cls._builders[version]
+
+    @classmethod
     def parse(cls, buffer: Buffer, version: int, offset: int = 0, tail: int = 0) -> Self:
         """The message that fills `buffer` from `offset` to its end. Bytes fields are views into it, but small
         records are `bytes`.
 
         Up to `tail` bytes behind the message are passed over. Raises `ProtocolError` for anything else.
         """
-        parser = cls._parsers.get(version)
-        if parser is None:
-            parser = cls._parsers[version] = codec_function(cls, version, "parse")
+        parser = cls._parsers.get(version) or cls.parser(version)
         parsed: Self = parser(buffer, offset, tail)
         return parsed
 
@@ -201,9 +213,7 @@ class Struct(msgspec.Struct, metaclass=_Declared):
 
         Raises `ValueError` if a field is set that this version cannot carry.
         """
-        builder = self._builders.get(version)
-        if builder is None:
-            builder = self._builders[version] = codec_function(type(self), version, "build")
+        builder = self._builders.get(version) or self.builder(version)
         return builder(self)
 
     def encode(self, version: int) -> bytes:
@@ -249,11 +259,16 @@ class Response(Struct):
     def header_version(cls, version: int) -> int:
         return 1 if cls.is_flexible(version) and cls.API_KEY is not ApiKey.API_VERSIONS else 0
 
+    @classmethod
+    def framer(cls, version: int) -> Callable[[Any, int], list[Buffer]]:
+        """Returns the function behind `framed`."""
+        if version not in cls._framers:
+            cls._framers[version] = _compile(cls, version, "frame")
+        return cls._framers[version]
+
     def framed(self, version: int, correlation_id: int) -> list[Buffer]:
         """The response as `build` returns it, with its length and header before it."""
-        framer = self._framers.get(version)
-        if framer is None:
-            framer = self._framers[version] = codec_function(type(self), version, "frame")
+        framer = self._framers.get(version) or self.framer(version)
         return framer(self, correlation_id)
 
 
@@ -262,22 +277,17 @@ class Request(Struct):
     RESPONSE: ClassVar[type[Response]]
     ITEMS: ClassVar[tuple[Items, ...]] = ()
     """The lists that the response answers item by item, each with an error code of its own."""
-    VARIES: ClassVar[tuple[str, ...] | None] = None
-    """Path of the field in which requests of one client usually differ, through lists with one item; empty if they do
-    not differ. Such requests need not be parsed again (`repeated.py`). None: they are always parsed."""
 
     @classmethod
     def _declare(  # type: ignore[override]
-        cls, *, response: type[Response], items: Iterable[Items] = (), varies: str | None = None, **other: Any
+        cls, *, response: type[Response], items: Iterable[Items] = (), **other: Any
     ) -> None:
-        """A request has the API key and the versions of its response. `varies`: as `VARIES`, joined with dots."""
+        """A request has the API key and the versions of its response."""
         super()._declare(**other)
         cls.RESPONSE, cls.API_KEY = response, response.API_KEY
         cls.MIN_VERSION, cls.MAX_VERSION = response.MIN_VERSION, response.MAX_VERSION
         cls.FLEXIBLE_FROM = response.FLEXIBLE_FROM
         cls.ITEMS = tuple(items)
-        if varies is not None:
-            cls.VARIES = tuple(filter(None, varies.split(".")))
 
     def error_response(self, version: int, code: int, message: str | None = None) -> Response | None:
         """The response that refuses all of this request; None where `version` has no field for an error code."""
@@ -288,7 +298,7 @@ class Request(Struct):
         return 2 if cls.is_flexible(version) else 1
 
 
-def codec_function(cls: type[Struct], version: int, action: str) -> Callable[..., Any]:
+def _compile(cls: type[Struct], version: int, action: str) -> Callable[..., Any]:
     """Makes the function to "parse", "build" or "frame" one version. Raises `ProtocolError`."""
     if not cls.MIN_VERSION <= version <= cls.MAX_VERSION:
         raise ProtocolError(f"{cls.__name__} has versions {cls.MIN_VERSION} to {cls.MAX_VERSION}, not {version}")

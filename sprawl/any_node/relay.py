@@ -35,7 +35,7 @@ from sprawl.security.access import ANONYMOUS, Requester
 from sprawl.wire.client import ClientError, ConnectionLostError, KafkaClient, NotConnectedError, NotListeningError
 from sprawl.wire.dispatch import Later, Outcome, RequestContext, logged_failure
 from sprawl.wire.peers import PeerConnections
-from sprawl_protocol.asking import frame_request
+from sprawl_protocol.asking import asked_version, correlation_id_of, frame_request
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import ApiVersionsRequest, EnvelopeResponse
@@ -52,6 +52,8 @@ _ABSENT_SECONDS: Final = 5.0
 _WRITE_BYTES: Final = 256 * 1024
 _LONGEST_NAME: Final = 8000
 """Characters that surely fit into a client id. A client with a longer name gets envelopes."""
+_REFUSAL_BYTES: Final = 4
+"""The answer to a request that the other node cannot read has only the correlation id."""
 _LARGEST_ID: Final = 0x7FFFFFFF
 _CLIENTS_OF_RELAY: Final = 2**32
 """Connection ids for each relay. They are negative, so that they differ from those of a node's own clients."""
@@ -240,7 +242,7 @@ class _Relay:
                     unsent[connection_id] = requests
                 frames = self._frames_of(requests.popleft())
                 buffers += frames
-                size += sum(map(len, frames))
+                size += sum(len(frame) for frame in frames)
             if buffers:
                 client.write_frames(buffers)
         if unsent and client.connected:
@@ -278,15 +280,14 @@ class _Relay:
         if self.client is not None and self.client.connected:
             self.client.write_frames(_farewell(connection_id))
 
-    def _receive(self, frame: memoryview) -> None:
-        relayed = self._sent.pop(int.from_bytes(frame[:4], "big"), None)
+    def _receive(self, frame: Buffer) -> None:
+        relayed = self._sent.pop(correlation_id_of(frame), None)
         if relayed is None:
             return  # a receipt, or the answer to a farewell
-        kind, version = type(relayed.request).RESPONSE, relayed.context.api_version
-        body = 5 if kind.header_version(version) else 4  # nodes send no header tags
+        asked = asked_version(type(relayed.request), relayed.context.api_version)
         outcome: object
         try:
-            outcome = kind.parse(frame, version, body) if len(frame) > body else _invalid_request()
+            outcome = asked.response(frame) if len(frame) > _REFUSAL_BYTES else _invalid_request()
         except ProtocolError as problem:
             outcome = ConnectionLostError(f"node {self._node} sent an answer that cannot be read: {problem}")
         relayed.hand_over(outcome)

@@ -15,7 +15,6 @@ Only the node that a client is connected to charges it. Requests of other nodes 
 
 from __future__ import annotations
 
-import copy
 import math
 from collections.abc import Awaitable, Callable, Generator
 from dataclasses import dataclass, field
@@ -72,7 +71,6 @@ class RequestThrottle:
         if self._left:
             self._wait_for_rest(context, request)
         if isinstance(request, FetchRequest):
-            request = copy.copy(request)  # the dispatcher may use it again
             self._limit_fetch(context, request)
         elif isinstance(request, ShareFetchRequest):
             self._limit_share_fetch(context, request)

@@ -21,8 +21,7 @@ from sprawl import __version__
 from sprawl.config.listeners import address
 from sprawl.runtime import Runtime
 from sprawl.runtime.resets import reset_connection
-from sprawl_protocol.asking import frame_request
-from sprawl_protocol.compiler import read_varint
+from sprawl_protocol.asking import AskedVersion, asked_version, correlation_id_of, frame_request
 from sprawl_protocol.errors import ErrorCode, ProtocolError, UnansweredError
 from sprawl_protocol.framing import FrameReader
 from sprawl_protocol.message import Request, Response
@@ -79,14 +78,13 @@ class VersionRange:
 class _PendingRequest:
     """A request on its way."""
 
-    __slots__ = ("answer", "correlation_id", "due", "response", "version")
+    __slots__ = ("answer", "asked", "correlation_id", "due")
 
-    def __init__(self, correlation_id: int, response: type[Response], version: int, due: float) -> None:
+    def __init__(self, correlation_id: int, asked: AskedVersion, due: float, answer: asyncio.Future[Buffer]) -> None:
         self.due = due
         self.correlation_id = correlation_id
-        self.response = response
-        self.version = version
-        self.answer: asyncio.Future[memoryview] = asyncio.get_running_loop().create_future()
+        self.asked = asked
+        self.answer = answer
 
 
 class _InFlight:
@@ -291,7 +289,7 @@ class KafkaClient:
         assert self._protocol is not None, "connect() comes first"
         await self._protocol.room_to_write()
 
-    async def receive_frames(self, receive: Callable[[memoryview], None]) -> None:
+    async def receive_frames(self, receive: Callable[[Buffer], None]) -> None:
         """Hands each answer to `receive`, in place of `request`. Returns when the connection ends."""
         assert self._protocol is not None, "connect() comes first"
         self._protocol.receive = receive
@@ -304,7 +302,7 @@ class KafkaClient:
         self._latest = message, version
         self._latest_frame = b"".join(frame_request(0, self._client_id, message, version))
 
-    async def request_bytes(self, message: Request, version: int, timeout: float | None) -> memoryview:
+    async def request_bytes(self, message: Request, version: int, timeout: float | None) -> Buffer:
         """Sends, and returns the answer as it came. Raises `ClientError`."""
         loop, seconds = asyncio.get_running_loop(), self._timeout if timeout is None else timeout
         due, protocol = loop.time() + seconds, self._protocol
@@ -318,7 +316,8 @@ class KafkaClient:
         else:
             self._in_flight.free -= 1
         try:
-            pending = _PendingRequest(self._correlation_id(), type(message).RESPONSE, version, due)
+            asked = asked_version(type(message), version)
+            pending = _PendingRequest(self._correlation_id(), asked, due, loop.create_future())
             protocol.ask(pending, self._framed(pending.correlation_id, message, version))
             return await pending.answer
         except TimeoutError:
@@ -397,7 +396,7 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         """No request is due earlier. One timer serves all, because a follower asks for each batch."""
         self.answered = False
         self.received_bytes = 0
-        self.receive: Callable[[memoryview], None] | None = None
+        self.receive: Callable[[Buffer], None] | None = None
 
     @property
     def open(self) -> bool:
@@ -506,14 +505,14 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         if self._transport is not None:
             reset_connection(self._transport)
 
-    def _take(self, frame: memoryview) -> None:
+    def _take(self, frame: Buffer) -> None:
         if not self._pending:
             raise ProtocolError("an answer that nobody asked for")
         pending = self._pending[0]
-        correlation_id = int.from_bytes(frame[:4], "big")
+        correlation_id = correlation_id_of(frame)
         if correlation_id != pending.correlation_id:
             raise ProtocolError(f"correlation id {correlation_id} where {pending.correlation_id} is due")
-        body = frame[_body(frame, pending) :]
+        body = frame[pending.asked.body_start(frame) :]
         self._pending.popleft()
         self.answered = True
         if not pending.answer.done():
@@ -524,21 +523,6 @@ class _ClientProtocol(asyncio.BufferedProtocol):
             pending = self._pending.popleft()
             if not pending.answer.done():
                 pending.answer.set_exception(ConnectionLostError(reason))
-
-
-def _body(frame: memoryview, pending: _PendingRequest) -> int:
-    """Returns the start of the response: after the correlation id, and after tagged fields if its header has them."""
-    if not pending.response.header_version(pending.version):
-        return 4
-    try:
-        count, position = read_varint(frame, 4)
-        for _ in range(count):
-            _, position = read_varint(frame, position)
-            size, position = read_varint(frame, position)
-            position += size
-    except IndexError:
-        raise ProtocolError("an answer whose header is cut short") from None
-    return position
 
 
 @lru_cache(maxsize=16)

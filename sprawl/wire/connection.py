@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from sprawl.config.listeners import address
 from sprawl.reporting.client_harm import Validity
@@ -33,16 +33,16 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 
-_PROOF = frozenset(int(key).to_bytes(2, "big") for key in (ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE))
-_PROOF_SECONDS = 5.0
-_REVOKED_SECONDS = 1.0
+_PROOF: Final = frozenset({ApiKey.SASL_HANDSHAKE, ApiKey.SASL_AUTHENTICATE})
+_PROOF_SECONDS: Final = 5.0
+_REVOKED_SECONDS: Final = 1.0
 """Time for the answers under way, one of which may be for the request that has revoked the session."""
-_RECEIPT = bytes([0, 0, 0, 4, 0, 0, 0, 0])
+_RECEIPT: Final = bytes([0, 0, 0, 4, 0, 0, 0, 0])
 """An answer to no request. It tells the other end of a relay that its bytes arrive."""
-_RECEIPT_SECONDS = 0.75
-_LARGEST_RELAYED = 2**31 - 1
+_RECEIPT_SECONDS: Final = 0.75
+_LARGEST_RELAYED: Final = 2**31 - 1
 """The other node limits the requests of its clients, and then adds their names."""
-_MOST_BEFORE_LOGIN = 4
+_MOST_BEFORE_LOGIN: Final = 4
 """Requests that may arrive together before login. Clients send one, and wait for its answer."""
 
 
@@ -419,11 +419,11 @@ class Connection(asyncio.BufferedProtocol):
 
     # -- the pipeline's side --------------------------------------------------------------------------------
 
-    def may_start(self, frame: memoryview) -> bool:
+    def may_start(self, api_key: int) -> bool:
         """Returns False if the request must wait. Hangs up on a client that may not use the connection."""
         if self._writing_paused or self._muted or self._is_full(len(self._pipeline.under_way)):
             return False
-        if not (self.queued or self.refused) or self.context.peer is not None or bytes(frame[:2]) in _PROOF:
+        if not (self.queued or self.refused) or self.context.peer is not None or api_key in _PROOF:
             return True
         if not self.queued:
             self._pipeline.drop_received()
@@ -434,11 +434,11 @@ class Connection(asyncio.BufferedProtocol):
         """A relay has no limit of its own, because the other node limits each of its clients."""
         return requests >= self._limits.max_pipelined and self.context.relayed is None
 
-    def dispatch(self, frame: memoryview, *, alone: bool) -> Pending:
+    def dispatch(self, frame: Buffer) -> Pending:
         """Raises as `Dispatcher.dispatch`. Requests that need a login are refused without being parsed."""
         gate = self._gate
         if gate is None:
-            return self._dispatcher.dispatch(frame, self.context, alone=alone)
+            return self._dispatcher.dispatch(frame, self.context)
         if len(self._pipeline.received) >= _MOST_BEFORE_LOGIN:
             raise Hangup("sent many requests before it logged in")
         if gate.raw:

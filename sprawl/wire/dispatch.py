@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import struct
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
@@ -19,11 +18,10 @@ from sprawl.security.logins import ConnectionLogin
 from sprawl.security.peers import PeerIdentity
 from sprawl_protocol.api import CONTROLLER_APIS, ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
-from sprawl_protocol.framing import FrameHeader, parse_request_header
+from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse
 from sprawl_protocol.primitives import Buffer
-from sprawl_protocol.repeated import RepeatedRequests
 
 if TYPE_CHECKING:
     from sprawl.security.listener_tls import ServerContext
@@ -34,7 +32,7 @@ log = logging.getLogger(__name__)
 Settled = Response | Awaitable[Response | None] | None
 
 _REQUESTS: Final[Mapping[int, type[Request]]] = cast("Mapping[int, type[Request]]", REQUESTS)
-_CORRELATION_ID: Final = struct.Struct(">4xi")
+_API_VERSIONS: Final = int(ApiKey.API_VERSIONS)
 
 
 @dataclass(slots=True)
@@ -86,8 +84,6 @@ class RequestContext:
     """Connections only: time from which an isolated node sends the client to other nodes."""
     latest: RequestContext | None = None
     """Connections only: circumstances of the latest request."""
-    repeated: RepeatedRequests | None = None
-    """Connections only: requests that need not be parsed again."""
     is_closed: bool = False
     """Connections only."""
     routed_batches: Any = None
@@ -239,6 +235,29 @@ class _Intercepted(Mapping[int, Handler]):
         return len(self._routes)
 
 
+class ServedVersion:
+    """One version of an API. Holds what compiled code would otherwise ask the classes of its messages each time."""
+
+    __slots__ = ("_framer", "_parser", "_response", "api_key", "version")
+
+    def __init__(self, request: type[Request], version: int) -> None:
+        self.api_key = int(request.API_KEY)
+        self.version = version
+        self._response = request.RESPONSE
+        self._parser = request.parser(version)
+        self._framer = request.RESPONSE.framer(version)
+
+    def parse(self, frame: Buffer, body: int) -> Request:
+        """Ignores bytes behind the request, as Kafka does: librdkafka leaves three behind Metadata."""
+        request: Request = self._parser(frame, body, len(frame))
+        return request
+
+    def frame(self, response: Response, correlation_id: int) -> list[Buffer]:
+        if type(response) is self._response:
+            return self._framer(response, correlation_id)
+        return response.framed(self.version, correlation_id)  # a subclass has encoded parts
+
+
 class Dispatcher:
     """Routes by API key. One per node; holds no state about requests."""
 
@@ -259,8 +278,8 @@ class Dispatcher:
         self._routes: Mapping[int, Handler] = cast("Mapping[int, Handler]", routes)
         self._opened: asyncio.Event | None = asyncio.Event() if closed else None
         self._throttle: Throttle | None = None
-        self._intercepted = False
-        """True if an interceptor gets the requests. It may keep them, so each needs an object of its own."""
+        self._served: dict[int, dict[int, ServedVersion]] = {}
+        """By API key and version, from the first request on."""
 
     def throttle_clients(self, throttle: Throttle | None) -> None:
         """Charges the requests of clients from now on. None: no quota exists, and requests cost no measurement."""
@@ -274,50 +293,33 @@ class Dispatcher:
     def intercept(self, interceptor: Interceptor) -> None:
         """Let `interceptor` stand before every handler: for fault injection. Costs nothing where it is not used."""
         self._routes = _Intercepted(self._routes, interceptor)
-        self._intercepted = True
 
     def context(self, *, client_host: str, listener: str, connection_id: int) -> RequestContext:
         """The circumstances that stay the same for a whole connection, to be refined by each request."""
         to_controller = listener in self._controller_listeners
         return RequestContext(0, "", client_host, ANONYMOUS, listener, connection_id, to_controller=to_controller)
 
-    def dispatch(self, frame: memoryview, connection: RequestContext, *, alone: bool = False) -> Pending:
-        """`alone`: all earlier requests of the connection are answered, so that the object of one may be used again.
-
-        Raises `ProtocolError` if the frame cannot be read, `Hangup` if the handler says so, and `Postponed`."""
-        repeated = connection.repeated if alone and not self._intercepted else None
-        known = None if repeated is None else repeated.recognize(frame)
-        if known is not None:
-            request, version = known.request, known.version
-            (correlation_id,) = _CORRELATION_ID.unpack_from(frame)
-            context = connection.of_request(version, known.client_id)
+    def dispatch(self, frame: Buffer, connection: RequestContext) -> Pending:
+        """Raises `ProtocolError` if the frame cannot be read, `Hangup` if the handler says so, and `Postponed`."""
+        header = parse_request_header(frame)
+        api_key, correlation_id = header.api_key, header.correlation_id
+        if connection.to_controller and api_key not in CONTROLLER_APIS:
+            raise ProtocolError(f"API key {api_key} is not served on controller listener {connection.listener}")
+        served = self._served_version(api_key, header.api_version)
+        version = served.version
+        request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
+        if api_key == _API_VERSIONS:
+            _note_software(connection, cast("ApiVersionsRequest", request))
+        if connection.relayed is None:
+            context = connection.of_request(header.api_version, header.client_id or "")
         else:
-            header = parse_request_header(frame)
-            if connection.to_controller and header.api_key not in CONTROLLER_APIS:
-                raise ProtocolError(
-                    f"API key {header.api_key} is not served on controller listener {connection.listener}"
-                )
-            version, correlation_id = header.api_version, header.correlation_id
-            request = self._parse(frame, header)
-            if isinstance(request, ApiVersionsRequest):
-                _note_software(connection, request)
-                version = version if request.MIN_VERSION <= version <= request.MAX_VERSION else 0
-            if connection.relayed is None:
-                context = connection.of_request(header.api_version, header.client_id or "")
-            else:
-                context = connection.relayed(header.api_version, header.client_id or "")
-            # Requests of other nodes hardly ever repeat, so remembering them would not pay.
-            if alone and request.VARIES is not None and connection.peer is None:
-                if connection.repeated is None:
-                    connection.repeated = RepeatedRequests()
-                connection.repeated.note_unknown(frame, header, request)
-        api_key = request.API_KEY
+            context = connection.relayed(header.api_version, header.client_id or "")
         try:
             if self._opened is not None and context.peer is None and api_key not in self._unauthenticated:
-                return Pending(request, version, correlation_id, self._once_open(self._opened, context, request))
-            handler = self._routes.get(api_key) or self.handler_of(api_key)
+                return Pending(request, served, correlation_id, self._once_open(self._opened, context, request))
+            handler = self.handler_of(api_key)
             if connection.tunnel is not None:
-                handler = connection.tunnel.get(api_key, handler)
+                handler = connection.tunnel.get(request.API_KEY, handler)
             if self._throttle is None or connection.peer is not None:
                 result = handler(context, request)
             else:
@@ -329,21 +331,25 @@ class Dispatcher:
         except Exception:  # noqa: BLE001 - all are logged
             client = f"client {address(connection.client_host, connection.client_port)}"
             result = _refusal(request, version, logged_failure(client, request))
-        return Pending(request, version, correlation_id, result)
+        return Pending(request, served, correlation_id, result)
 
-    def _parse(self, frame: memoryview, header: FrameHeader) -> Request:
-        """Raises `ProtocolError`."""
-        version = header.api_version
-        request_type = _REQUESTS.get(header.api_key)
-        if request_type is None or (self._opened is None and header.api_key not in self._routes):
-            raise ProtocolError(f"API key {header.api_key} is not supported")
+    def _served_version(self, api_key: int, version: int) -> ServedVersion:
+        """Returns the version of the answer. Raises `ProtocolError`."""
+        versions = self._served.get(api_key)
+        if versions is not None and (served := versions.get(version)) is not None:
+            return served
+        request_type = _REQUESTS.get(api_key)
+        if request_type is None or (self._opened is None and api_key not in self._routes):
+            raise ProtocolError(f"API key {api_key} is not supported")
         if request_type.MIN_VERSION <= version <= request_type.MAX_VERSION:
-            # Bytes behind a request are ignored, as in Kafka: librdkafka leaves three behind Metadata.
-            return request_type.parse(frame, version, header.body, len(frame))
-        if header.api_key == ApiKey.API_VERSIONS:
+            served = ServedVersion(request_type, version)
+            if api_key in self._routes:
+                self._served.setdefault(api_key, {})[version] = served
+            return served
+        if api_key == _API_VERSIONS:
             # A client that speaks a newer ApiVersions than we know must still learn what we know: the handler
             # answers a version it does not know with a version 0 body and error 35 (KIP-511).
-            return ApiVersionsRequest()
+            return self._served_version(api_key, 0)
         raise ProtocolError(
             f"{request_type.__name__} version {version} is not supported; supported versions: "
             f"{request_type.MIN_VERSION} to {request_type.MAX_VERSION}"
@@ -406,12 +412,11 @@ def close_unstarted(work: object) -> None:
 class Pending:
     """One request, from the call of its handler until its answer is sent."""
 
-    __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "size", "version", "work")
+    __slots__ = ("answer", "arrival", "correlation_id", "outcome", "request", "served", "size", "work")
 
-    def __init__(self, request: Request, version: int, correlation_id: int, outcome: Outcome) -> None:
-        """`version` is that of the answer."""
+    def __init__(self, request: Request, served: ServedVersion, correlation_id: int, outcome: Outcome) -> None:
         self.request = request
-        self.version = version
+        self.served = served
         self.correlation_id = correlation_id
         self.outcome = outcome
         self.size = 0
@@ -424,11 +429,11 @@ class Pending:
 
     def encode(self, response: Response | None) -> list[Buffer]:
         """Returns the buffers to send, length prefix included; none where the client expects no answer."""
-        return [] if response is None else response.framed(self.version, self.correlation_id)
+        return [] if response is None else self.served.frame(response, self.correlation_id)
 
     def refusal(self, error: ApiError) -> Response:
         """Raises `Hangup` where the API has no field that could carry the refusal."""
-        return _refusal(self.request, self.version, error)
+        return _refusal(self.request, self.served.version, error)
 
 
 def _refusal(request: Request, version: int, error: ApiError) -> Response:
@@ -455,7 +460,7 @@ class PendingToken(Pending):
         raise Hangup(f"SASL token: {error.message}")
 
 
-def dispatch_token(dispatcher: Dispatcher, frame: memoryview, connection: RequestContext) -> PendingToken:
+def dispatch_token(dispatcher: Dispatcher, frame: Buffer, connection: RequestContext) -> PendingToken:
     """SASL tokens without request headers, as they follow SaslHandshake version 0 (KIP-43).
 
     Each frame is one token, and so is each answer. There is no room for an error: a refused client is disconnected.
@@ -464,4 +469,4 @@ def dispatch_token(dispatcher: Dispatcher, frame: memoryview, connection: Reques
     context = replace(connection, connection=connection)
     result = dispatcher.handler_of(ApiKey.SASL_AUTHENTICATE)(context, request)
     assert isinstance(result, Awaitable | Later), "logins are answered by a coroutine"
-    return PendingToken(request, 0, 0, result)
+    return PendingToken(request, ServedVersion(SaslAuthenticateRequest, 0), 0, result)

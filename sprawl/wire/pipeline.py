@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from sprawl.wire.dispatch import (
@@ -29,6 +28,7 @@ from sprawl.wire.pacing import ProducerPace, pauses_silently
 from sprawl.wire.produce_turns import ProduceTurns
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError
+from sprawl_protocol.framing import api_key_of
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import ProduceRequest, ProduceResponse
 from sprawl_protocol.primitives import Buffer
@@ -36,7 +36,7 @@ from sprawl_protocol.primitives import Buffer
 if TYPE_CHECKING:
     from sprawl.wire.connection import Connection
 
-_PRODUCE: Final = int(ApiKey.PRODUCE).to_bytes(2, "big")
+_PRODUCE: Final = int(ApiKey.PRODUCE)
 _FEW_UNDER_WAY: Final = 2
 """With more requests under way, the answers of one turn are sent together. librdkafka sends a request for each batch,
 and a write to a socket takes as long as the rest of such a request."""
@@ -65,7 +65,7 @@ class Pipeline:
         self, connection: Connection, memory: RequestMemory, turns: ProduceTurns, now: Callable[[], float]
     ) -> None:
         # An empty deque takes 0.7 KB more than a list, and there may be 10,000 connections.
-        self.received: list[memoryview] = []
+        self.received: list[Buffer] = []
         """Frames of the requests that have not started."""
         self.under_way: list[Pending] = []
         """Started requests, until their answers are sent."""
@@ -87,7 +87,7 @@ class Pipeline:
         """Returns True if a request is left that does more than to wait for news."""
         return bool(self.received) or any(pending.request.API_KEY not in _WAITING for pending in self.under_way)
 
-    def receive(self, frames: list[memoryview], now: float, *, has_more: bool) -> None:
+    def receive(self, frames: list[Buffer], now: float, *, has_more: bool) -> None:
         """`has_more`: the read has filled its buffer."""
         self._has_backlog = has_more and len(frames) > _WINDOW
         if not self.received:
@@ -119,12 +119,12 @@ class Pipeline:
         if connection is None:
             return
         while self.received and not self.awaits_turn:
-            frame = self.received[0]
-            is_produce = frame[:2] == _PRODUCE
-            may_overlap = not under_way or (is_produce and under_way[-1].request.API_KEY is ApiKey.PRODUCE)
+            api_key = api_key_of(self.received[0])
+            is_produce = api_key == _PRODUCE
+            may_overlap = not under_way or (is_produce and under_way[-1].served.api_key == _PRODUCE)
             if not may_overlap and connection.context.relayed is None:
                 break
-            if not connection.may_start(frame):
+            if not connection.may_start(api_key):
                 break
             if not is_produce:
                 self._start_next(connection)
@@ -169,7 +169,7 @@ class Pipeline:
         """Returns None if the request has not started."""
         frame = self.received.pop(0)
         try:
-            pending = connection.dispatch(frame, alone=not self.under_way)
+            pending = connection.dispatch(frame)
         except Postponed:
             self.received.insert(0, frame)
             connection.mute()
@@ -197,15 +197,21 @@ class Pipeline:
 
     def _follow(self, connection: Connection, pending: Pending, outcome: Outcome) -> None:
         """Sends the answer in its turn, or waits for it."""
-        if outcome is None or isinstance(outcome, Response):
+        if isinstance(outcome, Later):
+            self._follow_later(pending, outcome)
+        elif outcome is None or isinstance(outcome, Response):
             self._answer(connection, pending, outcome)
-        elif isinstance(outcome, Later):
-            pending.work = outcome
-            outcome.when_settled(partial(self._resume, pending))
         else:
-            pending.outcome = outcome
-            task = pending.work = asyncio.ensure_future(self._await(pending, outcome))
-            task.add_done_callback(lambda _: close_unstarted(pending.outcome))
+            self._follow_in_task(pending, outcome)
+
+    def _follow_later(self, pending: Pending, later: Later) -> None:
+        pending.work = later
+        later.when_settled(lambda settled: self._resume(pending, settled))
+
+    def _follow_in_task(self, pending: Pending, work: Awaitable[Response | None]) -> None:
+        pending.outcome = work
+        task = pending.work = asyncio.ensure_future(self._await(pending, work))
+        task.add_done_callback(lambda _: close_unstarted(pending.outcome))
 
     def _resume(self, pending: Pending, outcome: Outcome) -> None:
         connection = self._connection
@@ -245,7 +251,7 @@ class Pipeline:
 
     def _answer(self, connection: Connection, pending: Pending, response: Response | None) -> None:
         """Sends an answer in its order, together with others that may follow in this turn."""
-        if isinstance(response, ProduceResponse) and not response.throttle_time_ms:
+        if type(response) is ProduceResponse and not response.throttle_time_ms:
             response.throttle_time_ms = self._pause_ms(connection.context, pending)
         try:
             pending.answer = pending.encode(response)

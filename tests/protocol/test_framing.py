@@ -93,13 +93,14 @@ def test_connections_may_share_one_scratch_buffer(frames: list[bytes], data: st.
     assert found == [frames] * 3
 
 
-def test_frames_keep_their_bytes_and_may_be_written_to() -> None:
+def test_frames_keep_their_bytes_and_large_ones_may_be_written_to() -> None:
     reader = FrameReader()
-    first, second = feed(reader, framed([b"first", b"second"]))
+    first, second = feed(reader, framed([b"first", b"s" * 8192]))
     large = feed(reader, framed([b"x" * 100_000]))[0]
     feed(reader, framed([b"-" * 1000] * 500))
-    assert (first, second, large) == (b"first", b"second", b"x" * 100_000)
-    for frame in (first, second, large):
+    assert (first, second, large) == (b"first", b"s" * 8192, b"x" * 100_000)
+    assert type(first) is bytes
+    for frame in (second, large):
         frame[:2] = b"!!"  # base offsets are stamped in place
         assert not frame.readonly
 
@@ -240,6 +241,13 @@ def test_tagged_fields_of_a_request_header_are_skipped() -> None:
     tags = b"\x02" + b"\x00\x03abc" + b"\x81\x01\x00"
     frame = struct.pack(">hhih", ApiKey.METADATA, 9, 5, 0) + tags + b"body"
     assert frame[parse_request_header(memoryview(frame)).body :] == b"body"
+
+
+@pytest.mark.parametrize("kind", [bytes, memoryview])
+def test_a_header_with_the_largest_values(kind: type) -> None:
+    frame = struct.pack(">hhih", ApiKey.METADATA, 9, -(2**31), 32767) + b"c" * 32767 + b"\0body"
+    header = parse_request_header(kind(frame))
+    assert (header.correlation_id, header.client_id, frame[header.body :]) == (-(2**31), "c" * 32767, b"body")
 
 
 def test_header_of_an_api_that_is_not_known() -> None:

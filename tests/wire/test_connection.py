@@ -30,10 +30,8 @@ from sprawl_protocol.messages import (
     HeartbeatRequest,
     HeartbeatResponse,
     MetadataResponse,
-    PartitionProduceData,
     ProduceRequest,
     ProduceResponse,
-    TopicProduceData,
 )
 from tools.simulated_runtime import Simulation
 
@@ -610,30 +608,3 @@ async def test_nothing_is_read_between_the_answer_to_a_node_and_tls() -> None:
     assert not harness.transport.reading
     harness.connection.connection_lost(None)
     await asyncio.sleep(0)
-
-
-async def test_a_request_object_is_used_again_only_after_its_answer() -> None:
-    records: list[Any] = []
-    waiting: list[Later] = []
-
-    def produce(_: RequestContext, request: Any) -> Later:
-        records.append(request.topic_data[0].partition_data[0])
-        waiting.append(Later())
-        return waiting[-1]
-
-    harness = Harness({ApiKey.PRODUCE: produce}, ConnectionLimits())
-
-    def send(number: int) -> None:
-        data = PartitionProduceData(index=0, records=b"%d" % number)
-        harness.request(number, ProduceRequest(topic_data=[TopicProduceData(name="t", partition_data=[data])]), 9)
-
-    for number in range(4):
-        send(number)
-        waiting[-1].settle(ProduceResponse())
-    assert records[2] is records[3], "recognized"
-    for number in range(4, 8):
-        send(number)
-    assert [bytes(each.records) for each in records[4:]] == [b"4", b"5", b"6", b"7"]
-    for answer in waiting[4:]:
-        answer.settle(ProduceResponse())
-    assert harness.transport.correlation_ids() == list(range(8))

@@ -81,7 +81,6 @@ class FetchRequest(
             until=6,
         )
     ],
-    varies="session_epoch",
 ):
     cluster_id: str | None = field(string, "12+", default=None, nullable="12+", tag=0, tagged="12+", ignorable=True)
     replica_id: int = field(int32, "0-14", default=-1)

@@ -124,7 +124,7 @@ class HeartbeatResponse(Response, api_key=ApiKey.HEARTBEAT, versions="0-4", flex
     error_code: int = field(int16, default=0)
 
 
-class HeartbeatRequest(Request, response=HeartbeatResponse, varies=""):
+class HeartbeatRequest(Request, response=HeartbeatResponse):
     group_id: str = field(string, default="")
     generation_id: int = field(int32, default=0)
     member_id: str = field(string, default="")
@@ -228,7 +228,7 @@ class ConsumerGroupHeartbeatResponse(Response, api_key=ApiKey.CONSUMER_GROUP_HEA
     assignment: Assignment | None = field(struct(Assignment), default=None, nullable="0+")
 
 
-class ConsumerGroupHeartbeatRequest(Request, response=ConsumerGroupHeartbeatResponse, varies=""):
+class ConsumerGroupHeartbeatRequest(Request, response=ConsumerGroupHeartbeatResponse):
     group_id: str = field(string, default="")
     member_id: str = field(string, default="")
     member_epoch: int = field(int32, default=0)

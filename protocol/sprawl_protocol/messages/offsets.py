@@ -39,7 +39,6 @@ class OffsetCommitRequest(
     Request,
     response=OffsetCommitResponse,
     items=[Items("topics", "topics", Items("partitions", "partitions"))],
-    varies="topics.partitions.committed_offset",
 ):
     group_id: str = field(string, default="")
     generation_id_or_member_epoch: int = field(int32, "1+", default=-1, ignorable=True)

@@ -55,7 +55,6 @@ class ProduceRequest(
     items=[
         Items("topic_data", "responses", Items("partition_data", "partition_responses", refused={"base_offset": -1}))
     ],
-    varies="topic_data.partition_data.records",
 ):
     transactional_id: str | None = field(string, "3+", default=None, nullable="3+")
     acks: int = field(int16, default=0)

@@ -119,7 +119,7 @@ async def odd_requests(stage: PairedStage, rng: Random) -> None:
 
 async def _refusal_of(user: PairedUser, partition: TopicPartition, frame: bytes) -> ErrorCode:
     client, version = await user.connection(user.leaders[partition]), int.from_bytes(frame[6:8], "big")
-    answers: asyncio.Queue[memoryview] = asyncio.Queue()
+    answers: asyncio.Queue[bytes | bytearray | memoryview] = asyncio.Queue()
     async with meanwhile(client.receive_frames(answers.put_nowait)):
         client.write_frames([frame])
         kind = messages.ProduceResponse
