@@ -60,14 +60,15 @@ def test_a_simulated_world_has_the_same_history_in_both_builds(build: Path) -> N
 
 
 PARSERS = """
+from random import Random
 from tools.fuzz import verdicts
-from tools.fuzz.runs import fuzz
+from tools.fuzz.mutation import Mutator
 from tools.fuzz.targets import TARGETS
 verdicts.MOST_SECONDS = 100
 for name in ("stored-batches", "write-ahead-log", "requests", "rows"):
-    report = fuzz(TARGETS[name], 1, inputs=500)
-    assert not report.findings, (name, list(report.findings))
-    print(name, report.valid)
+    mutator = Mutator(TARGETS[name].sample, Random(name))
+    for number in range(500):
+        print(name, number, verdicts.examine(TARGETS[name], mutator.next()).valid)
 """
 
 
