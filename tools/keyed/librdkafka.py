@@ -60,7 +60,15 @@ class TimedLoad:
         for reading in readings:
             reading.result()
         figures = (*_percentiles(self._acknowledgements, counted), *_percentiles(self._deliveries, counted))
+        self._close_producers()
         print("result", len(self._acknowledgements), *figures, flush=True)
+
+    def _close_producers(self) -> None:
+        """Drops the waiting records, whose callbacks would keep their producers sending during later loads."""
+        while self._producers:
+            producer = self._producers.pop()
+            producer.purge()
+            producer.flush(_CONNECT_SECONDS)
 
     def _due(self, number: int) -> float:
         return self._began + number / self._rate
@@ -70,6 +78,7 @@ class TimedLoad:
         ends = end_offsets(AdminClient(self._settings), self._topic, int(self._order["partitions"]))
         starts = [TopicPartition(self._topic, index, end) for index, end in enumerate(ends)]
         settings = {**self._settings, "group.id": "unused", "enable.auto.commit": "false"}
+        del settings["compression.type"]  # a consumer would warn of it
         consumers = [Consumer(settings) for _ in range(int(self._order["consumers"]))]
         for first, consumer in enumerate(consumers):
             consumer.assign(starts[first :: len(consumers)])
@@ -92,6 +101,8 @@ class TimedLoad:
         time.sleep(_PAUSE_SECONDS)
 
     def _acknowledged(self, error: KafkaError | None, message: Message) -> None:
+        if self._ended.is_set():
+            return
         if error is not None:
             raise KafkaException(error)
         self._note(self._acknowledgements, message)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +21,14 @@ class CompilerWatch:
     def compiling_part(self) -> float:
         """Returns the compilers' part of the CPU time since the last call, for the JVM that compiles most."""
         return max(self._part(directory) for directory in self._directories)
+
+    def set_niceness(self, niceness: int) -> None:
+        """Sets the priority of the compilers, if this user may. A negative number shortens a warm-up on few cores."""
+        for directory in self._directories:
+            for thread in directory.iterdir():
+                with suppress(FileNotFoundError, ProcessLookupError, PermissionError):
+                    if (thread / "comm").read_text().startswith(_COMPILER_NAMES):
+                        os.setpriority(os.PRIO_PROCESS, int(thread.name), niceness)
 
     def _part(self, directory: Path) -> float:
         compiling = 0

@@ -49,6 +49,7 @@ HIGHEST: Final = "highest"
 BUSY: Final = "busy"
 """Stands for the rate at which Kafka takes `_BUSY_CORES` for each node."""
 _BUSY_CORES: Final = 0.9
+_IDLE_CORES: Final = 0.15
 _SPRAWLS: Final = (SPRAWL, BESIDE)
 _HOST: Final = "127.0.0.1"
 _GRACE_SECONDS: Final = 10.0
@@ -169,6 +170,9 @@ class KeyedComparison:
         compilers = CompilerWatch(broker.server.pids)
         began = time.monotonic()
         with ExitStack() as stack:
+            all_compilers = CompilerWatch([*broker.server.pids, self._clients[JAVA].pid])
+            all_compilers.set_niceness(os.nice(0) - 10)
+            stack.callback(all_compilers.set_niceness, os.nice(0))
             topics = {load: stack.enter_context(broker.topic(load.partitions, load.replicas)) for load in light_loads}
             while True:
                 for load, topic in topics.items():
@@ -190,7 +194,7 @@ class KeyedComparison:
         with ExitStack() as stack:
             topics = {broker: stack.enter_context(broker.topic(load.partitions, load.replicas)) for broker in brokers}
             for broker, topic in topics.items():
-                self._measure(broker, topic, load, 1.0, "warm-up")
+                self._measure(broker, topic, replace(load, rate=_WARM_RATE) if case.search else load, 1.0, "warm-up")
             if case.search == HIGHEST:
                 self._search_highest(topics, load)
             elif case.search == BUSY:
@@ -261,6 +265,8 @@ class KeyedComparison:
         result = clients.measure(load, words, broker.cpu, seconds=seconds, grace_seconds=grace_seconds)
         result = replace(result, memory_mb=broker.memory() / 1e6, compiling_percent=100 * compilers.compiling_part())
         _progress(f"{purpose:8} {self.report.line(load, broker.name, result)}")
+        if math.isinf(result.consumed_p99):
+            _wait_for_backlog(broker, load.replicas)
         return result
 
     def _client_settings(self, broker: Contender, load: KeyedLoad) -> Mapping[str, str]:
@@ -272,6 +278,17 @@ class KeyedComparison:
             "ssl.truststore.type": "PEM",
             "ssl.truststore.location": self._authority_file,
         }
+
+
+def _wait_for_backlog(broker: Contender, nodes: int) -> None:
+    """A broker that has fallen behind still serves the requests in its sockets, and would disturb the next turn."""
+    deadline = time.monotonic() + _GRACE_SECONDS
+    while time.monotonic() < deadline:
+        before = broker.cpu()
+        time.sleep(0.25)
+        if (broker.cpu() - before) / 0.25 < _IDLE_CORES * nodes:
+            return
+    _progress(f"{broker.name} is still busy {_GRACE_SECONDS:.0f} s after its turn")
 
 
 def _pin(pids: Sequence[int], cores: Sequence[int]) -> None:
