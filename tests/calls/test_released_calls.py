@@ -33,7 +33,8 @@ def losses(released: object, present: object, path: str) -> Iterator[str]:
 
 
 async def test_released_queries_and_answers_pass_through_their_types(tmp_path: Path) -> None:
-    async with watched(tmp_path) as world:
+    bucket = (tmp_path / "bucket").as_uri()
+    async with watched(tmp_path, remote_log_storage_system_enable="true", sprawl_tier_url=bucket) as world:
         calls = world.built[0].metadata.calls
     lost: list[str] = []
     for released in RELEASED:
@@ -43,7 +44,7 @@ async def test_released_queries_and_answers_pass_through_their_types(tmp_path: P
         present = {"call": call.name, "query": query, "answer": call.parse_answer(released["answer"])}
         lost += losses(released, json.loads(call_json(present)), call.name)
     assert lost == []
-    assert len({released["call"] for released in RELEASED}) >= 51
+    assert {call.name for call in calls.served.values()} == {released["call"] for released in RELEASED}
 
 
 async def test_the_first_releases_exchange_lags_with_three_values(tmp_path: Path) -> None:
