@@ -67,6 +67,8 @@ class ProcessMetrics:
         self._loop_times = deque([self._loop_clock.read()])
         self._lags.clear()
         self._probed_lags.clear()
+        self.stop()  # timers that the start has delayed would report its lag at once
+        self._expect(asyncio.get_running_loop())
 
     def stop(self) -> None:
         if self._timer is not None:

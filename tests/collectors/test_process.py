@@ -86,6 +86,18 @@ async def test_the_usual_lag_is_unknown_during_the_start(monkeypatch: pytest.Mon
         watching.stop()
 
 
+async def test_a_timer_of_the_start_does_not_make_the_load_known(monkeypatch: pytest.MonkeyPatch) -> None:
+    watching = ProcessMetrics(Registry())
+    monkeypatch.setattr(process, "LAG_SECONDS", 0.0)
+    watching.start()
+    monkeypatch.setattr(process, "LAG_SECONDS", 3600.0)
+    watching.forget_start()
+    for _ in range(3):
+        await asyncio.sleep(0)
+    watching.stop()
+    assert watching.loop_use().usual_lag is None
+
+
 async def test_the_worst_lag_is_told_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "LAG_SECONDS", 0.001)
     watching = ProcessMetrics(Registry())
