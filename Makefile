@@ -71,8 +71,10 @@ $(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
 
 setup: $(TOOLS) ## create .venv with all dependencies
 
+# The compiler has its own shell, because the broker counts the age of its process as the time of its start.
 start: $(BROKER) ## start a broker on 127.0.0.1:9092
-	@$(COMPILED_BUILD) || echo "Starting without compiled code."; \
+	@$(BIN)/python -m tools.compiled > $(VENV)/.build-$$PPID || echo "Starting without compiled code."
+	@build=$$(cat $(VENV)/.build-$$PPID); rm $(VENV)/.build-$$PPID; \
 	$(WITH_BUILD) exec $(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
 		--set auto.create.topics.enable=true $(if $(BUCKET),--bucket "$(BUCKET)") $(ARGS)
 
