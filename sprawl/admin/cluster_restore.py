@@ -226,8 +226,9 @@ def _split_transactions(complete_until: str | None) -> SplitTransactions:
     when = f"after {complete_until}" if complete_until else "at any time (the backup does not tell a limit)"
     return SplitTransactions(
         after=complete_until,
-        message=f"a transaction that was committed {when} may be restored in one partition and missing in another. "
-        "So may an earlier one that wrote to a topic without a backup, or to offsets listed as missing",
+        message=f"if your producers use transactions, one that was committed {when} may be restored in one partition "
+        "and missing in another. So may an earlier one that wrote to a topic without a backup, or to offsets "
+        "listed as missing",
         advice="before consumers start, compare the topics and group offsets that your transactions write together, "
         "and produce the missing records again",
     )
