@@ -10,6 +10,7 @@ import json
 import os
 import signal
 import subprocess
+import sys
 import time
 import urllib.error
 import urllib.request
@@ -190,6 +191,13 @@ def family(*pids: int) -> list[psutil.Process]:
 
 def cpu_seconds(processes: Sequence[psutil.Process]) -> float:
     return sum(times.user + times.system for times in (each.cpu_times() for each in processes))
+
+
+def exact_cpu_seconds(pid: int) -> float:
+    """Counts nanoseconds on Linux, where `cpu_seconds` counts ticks of 10 ms."""
+    if sys.platform != "linux":
+        return cpu_seconds([psutil.Process(pid)])
+    return time.clock_gettime(~pid << 3 | 2)  # as clock_getcpuclockid(3)
 
 
 def memory_bytes(processes: list[psutil.Process]) -> int:

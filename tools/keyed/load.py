@@ -59,7 +59,6 @@ class KeyedResult:
     cpu_per_record: float
     """Microseconds of the broker for each acknowledged record."""
     client_cores: float
-    acknowledged_records: float = math.nan
     memory_mb: float = math.nan
     compiling_percent: float = math.nan
     """The part of a JVM's compilers in the broker's CPU time. NaN stands for a figure that was not measured."""
@@ -130,7 +129,6 @@ class KeyedClients:
             cores=broker_used / elapsed,
             cpu_per_record=broker_used / max(acknowledged, 1) * 1e6,
             client_cores=clients_used / elapsed,
-            acknowledged_records=acknowledged,
         )
 
     def _cpu(self) -> float:

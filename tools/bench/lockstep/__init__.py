@@ -2,5 +2,5 @@
 
 The client waits for every answer, so a slow node gets the same requests as a quick one. `traffic.py` is that client,
 `nodes.py` runs and measures a build, `probe/sitecustomize.py` counts instructions inside a node,
-and `kinds.py` samples its stacks.
+and `kinds.py` samples its stacks. `memory.py` looks for leaks under the same traffic.
 """

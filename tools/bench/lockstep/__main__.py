@@ -127,9 +127,7 @@ def print_breakdown(builds: list[MeasuredBuild], node: int, batches: int, by: st
 def compare(shape_name: str, trees: dict[str, Path], scratch: Path, options: argparse.Namespace) -> None:
     shape = SHAPES[shape_name]
     batches = options.batches or shape.batches
-    settings = dict(setting.split("=", 1) for setting in options.set)
-    if shape.through_any:
-        settings["sprawl.routing"] = "any"
+    settings = dict(setting.split("=", 1) for setting in options.set) | shape.settings
     with ExitStack() as running:
         started = {}
         for number, (name, tree) in enumerate(trees.items()):

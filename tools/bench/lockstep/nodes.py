@@ -13,7 +13,7 @@ from typing import Final
 
 import psutil
 
-from tools.harness.server import family
+from tools.harness.server import exact_cpu_seconds, family
 from tools.harness.sprawl_server import SprawlServer
 
 _PROBE: Final = Path(__file__).with_name("probe")
@@ -57,7 +57,7 @@ class MeteredNodes(SprawlServer):
 
     def cpu_seconds(self) -> list[float]:
         """Returns the CPU time of each node with all its threads, exact to the nanosecond."""
-        return [time.clock_gettime(~pid << 3 | 2) for pid in self.node_pids]  # as clock_getcpuclockid(3)
+        return [exact_cpu_seconds(pid) for pid in self.node_pids]
 
     def wait_until_idle(self) -> None:
         """Waits until the nodes have read all requests, so that the next round finds the fetches waiting."""

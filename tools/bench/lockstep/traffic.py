@@ -36,6 +36,11 @@ class TrafficShape:
     """Batches in a round."""
     through_any: bool = False
     """True if the clients use a follower, with `sprawl.routing=any`."""
+    value_bytes: int = 1000
+
+    @property
+    def settings(self) -> dict[str, str]:
+        return {"sprawl.routing": "any"} if self.through_any else {}
 
 
 SHAPES: Final = {
@@ -156,12 +161,15 @@ class LockstepTraffic:
 
     def _produce(self, producer: _LockstepLine, partitions: list[int]) -> None:
         now = int(time.time() * 1000)
+        key = b"customer-%05d" % self._random.randrange(100_000)
+        record = Record(0, now, key, bytes(self._shape.value_bytes), [("traceparent", b"t" * 55)])
+        by_sequence = {
+            sequence: build_batch([record], producer_id=producer.producer_id, producer_epoch=0, base_sequence=sequence)
+            for sequence in {producer.sequences[partition] for partition in partitions}
+        }
         batches = []
         for partition in partitions:
-            key = b"customer-%05d" % self._random.randrange(100_000)
-            record = Record(0, now, key, bytes(1000), [("traceparent", b"t" * 55)])
-            sequence = producer.sequences[partition]
-            batch = build_batch([record], producer_id=producer.producer_id, producer_epoch=0, base_sequence=sequence)
+            batch = by_sequence[producer.sequences[partition]]
             batches.append(m.PartitionProduceData(index=partition, records=batch))
             producer.sequences[partition] += 1
         parts = [[batch] for batch in batches] if self._shape.request_per_batch else [batches]

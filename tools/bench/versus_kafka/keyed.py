@@ -53,6 +53,7 @@ _IDLE_CORES: Final = 0.15
 _SPRAWLS: Final = (SPRAWL, BESIDE)
 _HOST: Final = "127.0.0.1"
 _GRACE_SECONDS: Final = 10.0
+_CLIENTS_WARM_SECONDS: Final = 25.0
 _WARM_TURN_SECONDS: Final = 8.0
 _WARM_RATE: Final = 5000
 """A low rate has as many requests as a high one, and leaves time to the compilers."""
@@ -165,7 +166,7 @@ class KeyedComparison:
         return {"listeners": f"{listeners},SSL://{_HOST}:{port}", "ssl.keystore.location": self._key_file}
 
     def _warm(self, broker: Contender, loads: Sequence[KeyedLoad]) -> None:
-        """Repeats the loads until the broker's compilers rest. Without Kafka, one pass warms the JVM of the clients."""
+        """Repeats the loads until the broker's compilers rest. That also warms the JVM of the clients."""
         light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE // load.replicas, pinned=False) for load in loads)
         compilers = CompilerWatch(broker.server.pids)
         began = time.monotonic()
@@ -179,7 +180,7 @@ class KeyedComparison:
                     self._measure(broker, topic, load, min(_WARM_TURN_SECONDS, self._options.warm), "warm-up")
                 part = compilers.compiling_part()
                 seconds = time.monotonic() - began
-                if part < FINISHED_PART or seconds >= self._options.warm:
+                if (part < FINISHED_PART and seconds >= _CLIENTS_WARM_SECONDS) or seconds >= self._options.warm:
                     break
         if broker.name not in _SPRAWLS:
             outcome = "They rest." if part < FINISHED_PART else "**They do not rest yet: raise `--warm`.**"
@@ -254,8 +255,7 @@ class KeyedComparison:
         grace_seconds: float = _GRACE_SECONDS,
     ) -> KeyedResult:
         os.sync()  # otherwise the kernel writes one broker's records during the other's turn
-        settings = dict(setting.split("=", 1) for setting in self._options.client_set)
-        words = load.words(topic, {**self._client_settings(broker, load), **settings})
+        words = load.words(topic, self._client_settings(broker, load))
         clients = self._clients[load.client]
         cores = sorted(os.sched_getaffinity(0))
         _pin(broker.server.pids, cores[-load.replicas :] if load.pinned else cores)
@@ -319,7 +319,6 @@ def main() -> None:
     parser.add_argument("--searches", type=int, default=3, help="searches for the highest rate")
     parser.add_argument("--warm", type=float, default=600.0, help="seconds to wait for Kafka's compilers to rest")
     parser.add_argument("--java-version", help="the version of the Java clients (default: Kafka's)")
-    parser.add_argument("--client-set", action="append", default=[], metavar="KEY=VALUE", help="a setting for clients")
     parser.add_argument("--sprawl-only", action="store_true", help="no Kafka: to profile Sprawl under the same loads")
     parser.add_argument("--set", action="append", default=[], metavar="KEY=VALUE", help="a setting for Sprawl")
     parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="also measure the `sprawl` of another version")

@@ -55,8 +55,7 @@ class KeyedReport:
             f"acknowledged {result.acknowledged_p50:.1f}/{result.acknowledged_p99:.1f} ms, "
             f"consumed {result.consumed_p50:.1f}/{result.consumed_p99:.1f} ms, {result.cores:.2f} cores, "
             f"{result.cpu_per_record:.0f} µs a record, clients {result.client_cores:.2f} cores, "
-            f"compiling {result.compiling_percent:.0f}%, {result.memory_mb:.1f} MB, "
-            f"{result.acknowledged_records:.0f} records"
+            f"compiling {result.compiling_percent:.0f}%, {result.memory_mb:.1f} MB"
         )
 
     def markdown(self) -> str:

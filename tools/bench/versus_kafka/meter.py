@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Sequence
 
-from tools.harness.server import cpu_seconds, family, memory_bytes
+from tools.harness.server import exact_cpu_seconds, family, memory_bytes
 
 
 class Meter:
@@ -15,7 +15,7 @@ class Meter:
         self._pids = pids
 
     def start(self) -> None:
-        self._cpu, self._started = cpu_seconds(family(*self._pids)), time.perf_counter()
+        self._cpu, self._started = self._cpu_seconds(), time.perf_counter()
 
     def stop(self, records: int, size: int) -> dict[str, float]:
         seconds = time.perf_counter() - self._started
@@ -24,9 +24,12 @@ class Meter:
             "seconds": seconds,
             "records": records,
             "bytes": records * size,
-            "broker_cpu": cpu_seconds(processes) - self._cpu,
+            "broker_cpu": self._cpu_seconds() - self._cpu,
             "broker_memory": memory_bytes(processes),
         }
+
+    def _cpu_seconds(self) -> float:
+        return sum(exact_cpu_seconds(process.pid) for process in family(*self._pids))
 
 
 def percentiles(times: list[float]) -> dict[str, float]:
