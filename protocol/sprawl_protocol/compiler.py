@@ -536,6 +536,10 @@ class _BuilderEmitter(_Emitter):
         self.depth += 1
         self.line(f"for {element} in {items}:")
         self.depth += 1
+        if isinstance(content.element, Layout) and hasattr(content.element.cls, "encoded"):
+            self.line(f"if {element}.encoded:")
+            self.line(f"    {self.out} += {element}.encoded")
+            self.line("    continue")
         self.value(content.element, element, name)
         self.flush()
         self.depth -= 2

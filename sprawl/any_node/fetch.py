@@ -33,6 +33,7 @@ from sprawl.wire.dispatch import Later, RequestContext
 from sprawl.wire.memory import INITIAL_WINDOW, MEMORY_SECONDS
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import FetchRequest, FetchResponse, PartitionData
+from sprawl_protocol.rows.base import keep_encoded
 
 _GATHER_SECONDS: Final = 0.02
 """Time for which a response with records waits for the first answers of other leaders."""
@@ -241,6 +242,7 @@ class AnyNodeFetch(ConsumerFetch):
             state.last_stable_offset = remote.last_stable_offset
         self.rows[wanted] = state
         if self._is_full:
+            keep_encoded(state, self.context.api_version)
             wanted.idle_row = state
 
     def _has_room_for(self, wanted: Wanted, row: PartitionData) -> bool:

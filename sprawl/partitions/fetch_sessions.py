@@ -39,6 +39,7 @@ from sprawl_protocol.messages import (
     FetchTopic,
     PartitionData,
 )
+from sprawl_protocol.rows.base import keep_encoded
 
 NO_SESSION: Final = 0
 FINAL_EPOCH: Final = -1
@@ -117,7 +118,7 @@ class Wanted(Watcher):
             self.watched.log.round.add(session.resume)
         session.has_news = session.due[self] = True
 
-    def new_idle_row(self) -> PartitionData:
+    def new_idle_row(self, version: int) -> PartitionData:
         """Returns the partition's state, which serves all responses until the next news."""
         assert self.partition is not None, "a partition that was not found has a row with an error"
         log, high_watermark = self.partition.log, self.partition.replica.high_watermark
@@ -127,6 +128,7 @@ class Wanted(Watcher):
             last_stable_offset=log.last_stable_offset(high_watermark),
             log_start_offset=log.log_start_offset,
         )
+        keep_encoded(row, version)
         return row
 
     def _end_rest(self) -> None:
@@ -274,7 +276,7 @@ class FetchSession:
             if wanted in self.due:
                 self.due[wanted] = self.due.pop(wanted)
 
-    def respond(self, rows: dict[Wanted, PartitionData], *, is_full: bool) -> FetchResponse:
+    def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
         """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
         topics: list[FetchableTopicResponse] = []
         topic: SessionTopic | None = None
@@ -283,7 +285,7 @@ class FetchSession:
                 topic = wanted.topic
                 partitions: list[PartitionData] = []
                 topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
-            partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row())
+            partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
             wanted.topic.traffic.fetches += 1
         self.is_answering = False
         self.resume = None

@@ -340,7 +340,7 @@ class PendingFetch(Later):
             self.session.move_served_to_end()
         is_full = self.request.session_epoch <= INITIAL_EPOCH
         self.session.answered_at = self.node.clock.monotonic()
-        response = self.session.respond(self.rows, is_full=is_full)
+        response = self.session.respond(self.rows, self.context.api_version, is_full=is_full)
         if self.is_urgent and self.node.hints is not None:
             self.node.hints.add_to_fetch(self.context, response)
         return response

@@ -13,10 +13,14 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import interpret, interpret_build
 from sprawl_protocol.message import Struct
 from sprawl_protocol.messages import (
+    FetchableTopicResponse,
     FetchPartition,
     FetchRequest,
+    FetchResponse,
     FetchTopic,
+    PartitionData,
 )
+from sprawl_protocol.rows.base import keep_encoded
 from tools.arbitrary_messages import TOP_LEVEL, every_version, message, versions_of
 
 EVERY_VERSION = list(every_version())
@@ -75,3 +79,13 @@ def test_rows_of_numbers_are_read_whether_or_not_one_has_a_tagged_field(tagged: 
         rows[tagged].high_watermark = 0
     request = FetchRequest(topics=[FetchTopic(partitions=rows)], rack_id="a")
     assert FetchRequest.parse(request.encode(18), 18) == request
+
+
+@pytest.mark.parametrize("version", versions_of(FetchResponse))
+def test_an_encoded_row_gives_the_same_response(version: int) -> None:
+    rows = [PartitionData(partition_index=at, high_watermark=7, last_stable_offset=5) for at in range(3)]
+    response = FetchResponse(responses=[FetchableTopicResponse(partitions=rows)])
+    expected = interpret_build(response, version)
+    keep_encoded(rows[1], version)
+    rows[1].high_watermark = 8  # shows that the kept bytes are used
+    assert response.encode(version) == expected

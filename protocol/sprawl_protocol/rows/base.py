@@ -30,3 +30,12 @@ def fields_of(declared: type[Struct], **lists: type[CompiledRow]) -> tuple[Field
     return tuple(
         [replace(field, type=array(lists[field.name])) if field.name in lists else field for field in declared.FIELDS]
     )
+
+
+def keep_encoded(row: Any, version: int) -> None:
+    """Encodes a `PartitionData` once for many responses. It must not change afterwards.
+
+    Only the interpreter gains by that, for readers of hundreds of partitions without a session.
+    """
+    if not isinstance(row, CompiledRow):
+        row.encoded = row.encode(version)

@@ -68,7 +68,7 @@ class FetchTopic(Struct):
     partitions: list[FetchPartition] = field(array(FetchPartition), default_factory=list)
 
 
-class PartitionData(Struct):
+class PartitionData(Struct, flexible="12+"):
     partition_index: int = field(int32, default=0)
     error_code: int = field(int16, default=0)
     high_watermark: int = field(int64, default=0)
@@ -82,6 +82,8 @@ class PartitionData(Struct):
     )
     preferred_read_replica: int = field(int32, "11+", default=-1)
     records: Buffer | None = field(records, default=b"", nullable="0+")
+    encoded: bytes = b""
+    """Set by `keep_encoded`. Responses are then built from these bytes."""
 
 
 class FetchableTopicResponse(Struct):
