@@ -22,6 +22,7 @@ from sprawl_protocol.records import Record, build_batch, headers, records_of
 from tests.test_reassignment_simulated import Operator
 from tools.simulate.clients import TOPIC
 from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.transactions import TransactionWriter
 from tools.simulated_runtime import Simulation
 
 SETTINGS = {
@@ -149,6 +150,45 @@ def test_the_newest_record_of_each_key_outlives_its_nodes(seed: int) -> None:
                 await operator.until(lambda now: len(now.isr_nodes) == 3)
             await asyncio.sleep(5.0)
             assert await table.check() < table.next * 20 / 4, "most of it was compacted"
+            cluster.stop()
+
+        world.run(story(), limit=600)
+
+
+@pytest.mark.long
+def test_tombstone_and_marker_wait_for_a_replica_that_is_away() -> None:
+    with Simulation(1, strict=False) as world:
+        cluster = SimulatedCluster(world, 3, SETTINGS)
+
+        async def story() -> None:
+            cluster.start()
+            operator = Operator(world, cluster)
+            await operator.make_topic(1, 2, 3)
+            await operator.set(2, TOPIC, "internal.segment.bytes", "10000")
+            await operator.until(lambda now: len(now.isr_nodes) == 3)
+            table = Table(operator, cluster)
+
+            async def compact_often() -> None:
+                for _ in range(5):
+                    await table.write(3)
+                    await asyncio.sleep(1.5)
+
+            await table.write_to(b"deleted")
+            writer = TransactionWriter(world.driver.runtime, ["n2", "n3"], "aborting", keyed=True)
+            await writer.start()
+            await writer.write(0, b"1")
+            cluster.members[1].kill()
+            await writer.end(commit=False)
+            await table.delete(b"deleted")
+            await compact_often()
+            cluster.members[1].restart()
+            await operator.until(lambda now: len(now.isr_nodes) == 3)
+            await compact_often()
+            if (leader := (await operator.partition()).leader_id) != 1:
+                cluster.members[leader].kill()
+            await operator.until(lambda now: now.leader_id == 1)
+            assert not {b"deleted", b"1"} & {key for _, key, _ in await table.read()}
+            await table.check()
             cluster.stop()
 
         world.run(story(), limit=600)

@@ -42,7 +42,11 @@ topic_handlers = partial(TopicHandlers, check_may_grow=_may_grow)
 lake = partial(Lake, confirm=without_history)
 lake_table = partial(LakeTable, confirm=without_history)
 tier_bucket = partial(TierBucket, confirm=without_history, trash_ms=lambda: 0)
-cleaner = partial(Cleaner, unwritten=_nothing)
+cleaner = partial(
+    Cleaner,
+    unwritten=_nothing,
+    expirable_until=lambda log: 0 if log.config.remote_storage_enable else log.log_end_offset,
+)
 archiver_dependencies = partial(ArchiverDependencies, unwritten=_nothing, page_segments=lambda: 0)
 tier_compaction = partial(
     TierCompaction, unwritten=_nothing, compacted_on_disks=lambda led: led.replica.lowest_local_start

@@ -46,6 +46,7 @@ from sprawl.partitions.transaction_verification import TransactionGuard
 from sprawl.pending.read_scheduler import ReadScheduler
 from sprawl.routing.router import Congestion, NearestReplica, Router
 from sprawl.storage.cleaner import Cleaner, CleanerSettings
+from sprawl.storage.log import Log
 from sprawl.storage.log_retention import RetentionLimits
 from sprawl.storage.scrubber import Scrubber, ScrubSettings
 from sprawl.tables.unwritten_records import UnwrittenRecords
@@ -182,13 +183,21 @@ class RecordsFeature(NodeFeature):
             node.runtime.clock,
             lambda: [each for each in logs.logs if each.topic != METADATA_TOPIC],
         )
+
+        def expirable_until(log: Log) -> int:
+            """A replica that misses a tombstone or a marker keeps a deleted value, or an open transaction, for ever."""
+            if log.config.remote_storage_enable:
+                return 0 if tiering is None else tiering.catalogs[log.topic_id, log.partition].dated_until
+            partition = node.image().partition(log.topic_id, log.partition)
+            return log.log_end_offset if partition is not None and len(partition.isr) == len(partition.replicas) else 0
+
         self.cleaner = Cleaner(
             lambda: CleanerSettings.of(node.present()),
             node.runtime,
             lambda: [each for each in logs.logs if each.topic not in INTERNAL_TOPICS],
             partitions.high_watermark_of,
             unwritten.begin,
-            lambda log: 0 if tiering is None else tiering.catalogs[log.topic_id, log.partition].dated_until,
+            expirable_until,
         )
         self._note_trim = None if tiering is None else tiering.note_trim
 

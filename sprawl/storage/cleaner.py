@@ -48,8 +48,12 @@ _LEAST_PAUSE: Final = 0.05
 """Least time between two looks at all logs, because each uses the event loop."""
 _LONGEST_PAUSE: Final = 5.0
 """Time after which the settings are read again."""
-_SET_ASIDE: Final = 600.0
-"""Seconds for which a log is left alone that could not be compacted."""
+_RETRY_SECONDS: Final = (10.0, 30.0, 90.0, 600.0)
+
+
+def retry_seconds(failures: int) -> float:
+    """Returns the pause after so many failed runs in a row. The first is short, because erasures have deadlines."""
+    return _RETRY_SECONDS[min(failures, len(_RETRY_SECONDS)) - 1]
 
 
 @dataclass(frozen=True, slots=True)
@@ -170,11 +174,12 @@ class Cleaner:
         logs: Callable[[], Sequence[Log]],
         high_watermark_of: Callable[[Log], int],
         unwritten: Callable[[Log], int | None],
-        dated_in_tier: Callable[[Log], int] = lambda _: 0,
+        expirable_until: Callable[[Log], int],
     ) -> None:
         """`settings`: those in force now. `logs`: not those of the cluster's own topics, whose writers keep them
-        small. `unwritten`: see `RetentionLimits`. `dated_in_tier`: see `Catalog.dated_until`."""
-        self._dated_in_tier = dated_in_tier
+        small. `unwritten`: see `RetentionLimits`. `expirable_until` returns the offset from which on another copy of
+        the log may still need tombstones and markers."""
+        self._expirable_until = expirable_until
         self._waiting: dict[Log, WaitingTombstones] = {}
         self._settings = settings
         self._clock = runtime.clock
@@ -186,6 +191,7 @@ class Cleaner:
         self._pace = Pace(lambda: settings().bytes_per_second)
         self._set_aside: dict[tuple[UUID, int], float] = {}
         """Logs that could not be compacted, and until when they are left alone."""
+        self._failures: dict[Log, int] = {}
 
     @property
     def set_aside(self) -> int:
@@ -217,6 +223,7 @@ class Cleaner:
 
     async def _filthiest(self) -> Due | None:
         self._waiting = {log: waiting for log, waiting in self._waiting.items() if not log.closed}
+        self._failures = {log: count for log, count in self._failures.items() if not log.closed}
         found = [one async for log in in_turns(self._logs()) if not log.closed and (one := self._due(log)) is not None]
         return max(found, key=lambda one: (one.overdue, one.ratio), default=None)
 
@@ -228,7 +235,7 @@ class Cleaner:
             return None
         stable_offset = log.last_stable_offset(self._high_watermark_of(log))
         waiting, now_ms = self._waiting.get(log), self._clock.wall_ms()
-        for_tombstones = waiting is not None and waiting.are_due(self._dated_in_tier(log), now_ms)
+        for_tombstones = waiting is not None and waiting.are_due(self._expirable_until(log), now_ms)
         return due(log, stable_offset, now_ms, self._unwritten(log), for_tombstones=for_tombstones)
 
     async def clean(self, work: Due) -> bool:
@@ -252,9 +259,12 @@ class Cleaner:
             return False  # the log was cut or closed meanwhile
         except (ApiError, DamagedError, ProtocolError, OSError) as error:
             self.counters.failures += 1
-            self._set_aside[log.topic_id, log.partition] = self._clock.monotonic() + _SET_ASIDE
-            log_.error("%s: not compacted, retrying in %d s: %s", log, _SET_ASIDE, error)
+            self._failures[log] = self._failures.get(log, 0) + 1
+            pause = retry_seconds(self._failures[log])
+            self._set_aside[log.topic_id, log.partition] = self._clock.monotonic() + pause
+            log_.error("%s: not compacted, retrying in %d s: %s", log, pause, error)
             return False
+        self._failures.pop(log, None)
         self.counters.runs += 1
         self.counters.bytes_freed += max(before - log.size_bytes, 0)
         log_.info("%s: compacted up to offset %d: %d bytes instead of %d", log, until, log.size_bytes, before)
@@ -299,7 +309,7 @@ class Cleaner:
             now_ms=self._clock.wall_ms(),
             delete_retention_ms=log.config.delete_retention_ms,
             dated_from=until,
-            dated_until=min(self._dated_in_tier(log), until) if log.config.remote_storage_enable else until,
+            dated_until=min(self._expirable_until(log), until),
             last_of_producers=log.producers.last_offsets(),
             epochs_without_batches=log.producers.epochs_without_batches(),
             stable_end=work.stable_offset,

@@ -35,7 +35,7 @@ from sprawl.objects.streaming import stream
 from sprawl.objects.uploading import take
 from sprawl.partitions.partition import Partition
 from sprawl.runtime import Buffer, Runtime
-from sprawl.storage.cleaner import CleanerSettings, compacted, learn_keys, must_stay
+from sprawl.storage.cleaner import CleanerSettings, compacted, learn_keys, must_stay, retry_seconds
 from sprawl.storage.compaction import Compactor, KeyMap, Rules
 from sprawl.storage.epochs import LeaderEpochs
 from sprawl.storage.large_batches import cost_of
@@ -58,8 +58,6 @@ _STEP: Final = 32 * 1024
 """Work between two turns of other tasks, as `cost_of` counts it."""
 _ABANDONED: Final = 600.0
 """Seconds without a step after which a run has ended, because another node leads."""
-_SET_ASIDE: Final = 600.0
-"""Seconds until a partition is tried again whose compaction failed."""
 
 
 @dataclass(slots=True)
@@ -118,6 +116,7 @@ class TierCompaction:
         self._runtime = runtime
         self._pace = Pace(lambda: settings().bytes_per_second)
         self._run: _CompactionRun | None = None
+        self._failures: dict[TopicIdPartition, int] = {}
         self._look_again: dict[TopicIdPartition, float] = {}
 
     def due(self, partition: Partition, catalog: Catalog) -> bool:
@@ -154,6 +153,7 @@ class TierCompaction:
     def keep(self, led: Container[TopicIdPartition]) -> None:
         """Forgets partitions that were deleted, or that other nodes lead now."""
         self._look_again = {key: time for key, time in self._look_again.items() if key in led}
+        self._failures = {key: count for key, count in self._failures.items() if key in led}
         self._waiting = {key: waiting for key, waiting in self._waiting.items() if key in led}
 
     async def step(self, partition: Partition, catalog: Catalog, leader_epoch: int) -> Compacted | None:
@@ -172,7 +172,8 @@ class TierCompaction:
                 return None
         except BaseException as problem:
             self._run = None
-            self._look_again[run.key] = run.stepped + _SET_ASIDE
+            self._failures[run.key] = self._failures.get(run.key, 0) + 1
+            self._look_again[run.key] = run.stepped + retry_seconds(self._failures[run.key])
             if isinstance(problem, ProtocolError):
                 raise BadSegment(f"{partition} cannot be compacted in the tier: {problem}") from problem
             raise
@@ -180,6 +181,7 @@ class TierCompaction:
             run.learning, run.at = False, 0
             return None
         self._run = None
+        self._failures.pop(run.key, None)
         self._waiting[run.key] = WaitingTombstones() if run.newest.left_some else run.tally.waiting
         if not partition.log.closed:
             partition.log.index.note_tombstones(run.tally)

@@ -6,7 +6,9 @@ import asyncio
 
 import pytest
 
+from sprawl.objects.errors import StoreUnavailable
 from sprawl.tiers.catalog import SegmentState
+from sprawl.tiers.compacting import TierCompaction
 from tests.test_compaction_simulated import Table
 from tests.test_erasure_simulated import holders, produce
 from tests.tiers.test_tier_faults import bad_day
@@ -107,6 +109,24 @@ def test_nothing_is_lost_when_leaders_die_while_the_store_fails() -> None:
     tell(82, story, nodes=3, settings=SETTINGS, limit=1000)
 
 
+def test_one_failure_delays_an_erasure_in_the_tier_by_seconds(monkeypatch) -> None:
+    async def fail_once(*_: object) -> None:
+        monkeypatch.undo()
+        raise StoreUnavailable("a bad moment")
+
+    async def story(world: TieredWorld) -> None:
+        await world.start(configs=CONFIGS | {"max.compaction.lag.ms": "2000"})
+        await produce(world, b"key", b"private")
+        await world.until(lambda: world.catalog().compacted_until > 0)
+        monkeypatch.setattr(TierCompaction, "_learn", fail_once)
+        await produce(world, b"key", None)
+        await asyncio.sleep(60)
+        assert TierCompaction._learn is not fail_once
+        assert not [name for name in holders(world, b"private") if "topics/" in name]
+
+    tell(1, story, settings=SETTINGS)
+
+
 def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_expire_without_new_records() -> None:
     async def story(world: TieredWorld) -> None:
         quick = {"delete.retention.ms": "1000", "max.compaction.lag.ms": "2000", "local.retention.bytes": "-2"}
@@ -130,7 +150,7 @@ def test_tombstones_of_a_backed_up_topic_wait_for_an_absent_replica_and_then_exp
 @pytest.mark.parametrize(
     "bug",
     [
-        Mutant("disk goes first", "sprawl.storage.cleaner:Cleaner._rules", "self._dated_in_tier(log)", "until"),
+        Mutant("disk goes first", "sprawl.storage.cleaner:Cleaner._rules", "self._expirable_until(log)", "until"),
         Mutant("silence counts", "sprawl.tiers.compacted_replicas:CompactedReplicas._look", "else 0", "else own[term]"),
     ],
     ids=lambda bug: bug.name,

@@ -63,7 +63,14 @@ async def _roll(stage: StorageStage, disk: SimulatedDisk) -> None:
 async def _compact(stage: StorageStage, disk: SimulatedDisk) -> None:
     """Runs three times, because an aborted transaction leaves in three steps."""
     log, runtime = stage.log, stage.runtime
-    cleaner = Cleaner(lambda: _CLEANING, runtime, lambda: [log], lambda _: log.durable_offset, lambda _: None)
+    cleaner = Cleaner(
+        lambda: _CLEANING,
+        runtime,
+        lambda: [log],
+        lambda _: log.durable_offset,
+        lambda _: None,
+        lambda _: log.log_end_offset,
+    )
     for _ in range(3):
         log.transactions_replicated(log.durable_offset)
         work = due(log, log.last_stable_offset(log.durable_offset), runtime.clock.wall_ms())
