@@ -80,6 +80,23 @@ def test_newest_records_stay_as_long_as_the_older_ones_that_retention_took():
     tell(1, story, settings=WITH_TRASH)
 
 
+@pytest.mark.parametrize("mistake", [{"retention.ms": "7"}, {"cleanup.policy": "compact"}], ids=str)
+def test_records_that_only_a_journal_has_reach_the_trash_after_a_mistake(mistake):
+    async def story(world):
+        diskless = {"diskless.enable": "true", "diskless.segment.ms": "30000", "internal.segment.bytes": "1000000"}
+        await world.start(configs=diskless)
+        world.produce(keys=3)
+        await world.acknowledged(20)
+        await world.stop_producing()
+        await world.alter(TOPIC, mistake)
+        world.cluster.members[1].restart()
+        assert not objects_of_records(world)
+        await world.until(lambda: any(name.startswith(TRASH) for name in world.bucket.names()))
+        assert world.seen.acknowledged.items() <= (await in_trash(world)).items()
+
+    tell(6, story, settings=WITH_TRASH | {"diskless.storage.system.enable": "true"})
+
+
 def test_trash_outlives_all_disks():
     async def story(world):
         seen = await mistype_retention(world)
