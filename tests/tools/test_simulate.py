@@ -6,11 +6,12 @@ import asyncio
 import random
 from collections import Counter
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 
 import pytest
 
+from sprawl.node.stamps_feature import stale_directory
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
 from tools.simulate.cluster import SimulatedCluster
@@ -100,6 +101,16 @@ def test_world_that_once_failed_is_well(story, seed):
     clean_outcome(WorldPlan(story, seed, workloads=(), options={"nodes_differ": False}))
 
 
+@pytest.mark.parametrize("side", ["source", "copy"])
+def test_node_that_stops_as_an_old_copy_fails_its_world(side, monkeypatch):
+    async def refuse(story):
+        getattr(story, side).members[2].endings.append(stale_directory("a wrong stamp"))
+        raise TimeoutError
+
+    monkeypatch.setattr(STORIES["link"], "begin", refuse)
+    assert "2 is no copy" in simulate(WorldPlan("link", 1, workloads=())).problem
+
+
 def test_report_names_the_pairs_that_were_never_checked():
     checked = Counter(dict.fromkeys(WORKLOADS, 1) | {"delays": 0})
     lines = list(report([WorldOutcome(WorldPlan("link", 1), checked=checked)], ["link", "year"]))
@@ -143,6 +154,13 @@ def test_a_mutant_whose_target_is_gone_says_so() -> None:
     for stale in (Mutant("gone", f"{where}s", "a", "b"), Mutant("changed", where, "words that are not there", "")):
         with pytest.raises(StaleMutantError, match=stale.name), planted(stale):
             pass
+
+
+@pytest.mark.parametrize("words", ["plan.renamed", "renamed"])
+def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
+    mutant = Mutant("misfit", "tools.simulate.__main__:command_of", "plan.story", words)
+    with pytest.raises(StaleMutantError, match="renamed"), planted(mutant), suppress(AttributeError, NameError):
+        command_of(WorldPlan("faults", 1))
 
 
 @pytest.mark.long

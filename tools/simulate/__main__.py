@@ -141,8 +141,8 @@ def _plant(mutants: Sequence[Mutant], seeds: range, jobs: int) -> int:
     caught = 0
     for verdict in results([partial(caught_by, mutant, seeds) for mutant in mutants], jobs):
         caught += verdict.seed is not None
-        by = "NOT CAUGHT" if verdict.seed is None else f"seed {verdict.seed}: {verdict.problem[:100]}"
-        typer.echo(f"{verdict.mutant}: {by}")
+        by = "NOT CAUGHT" if verdict.seed is None else f"seed {verdict.seed}"
+        typer.echo(f"{verdict.mutant}, {verdict.cpu_seconds:.1f} s: {by}: {verdict.problem[:200]}")
     typer.echo(f"{caught} of {len(mutants)} planted bugs are caught within {len(seeds)} seeds")
     return int(caught < len(mutants))
 

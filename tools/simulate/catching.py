@@ -5,17 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable
 from contextlib import nullcontext
 from dataclasses import dataclass
+from time import process_time
 from typing import Final
 
-from tools.simulate.planting import Mutant, planted
+from tools.simulate.planting import Mutant, StaleMutantError, planted
 from tools.simulate.run import STORIES, simulate
 from tools.simulate.stories.faults import FaultsStory
 from tools.simulate.world import WorldPlan
 
-_PACES: Final = (("dense", 25.0), ("calm", 60.0))
-"""Paces in turn, with their seconds of faults. Some bugs need quiet phases, because disks are wiped only then."""
-_WORKLOADS: Final = ("records", "offsets", "recreated")
-"""For bugs that name none."""
+_OF_FAULTS: Final = {"pace": "dense", "seconds": 25.0, "workloads": ("records", "offsets", "recreated")}
+"""Options of the stories with random faults, for bugs that name no others."""
 _clean_worlds: dict[str, bool] = {}
 """Many bugs share a world."""
 
@@ -26,26 +25,34 @@ class MutantVerdict:
     seed: int | None
     """Seed that catches the bug; None if no tried one does."""
     problem: str
+    cpu_seconds: float
 
 
 def revealing_world(mutant: Mutant, seed: int) -> WorldPlan:
     options = dict(mutant.world)
     if issubclass(STORIES[mutant.story], FaultsStory):
-        pace, seconds = _PACES[seed % len(_PACES)]
-        options = {"pace": pace, "seconds": seconds, "kinds": mutant.kinds, "workloads": _WORKLOADS} | options
+        options = {**_OF_FAULTS, "kinds": mutant.kinds, **options}
     of_plan = {name: options.pop(name) for name in ("seconds", "workloads") if name in options}
     return WorldPlan(mutant.story, seed, options=options, **of_plan)
 
 
 def caught_by(mutant: Mutant, seeds: Iterable[int]) -> MutantVerdict:
+    began = process_time()
+    reason = "no world fails"
     with planted(mutant.beside) if mutant.beside else nullcontext():
         for seed in seeds:
             world = revealing_world(mutant, seed)
-            with planted(mutant):
-                problem = simulate(world).problem
+            try:
+                with planted(mutant):
+                    problem = simulate(world).problem
+            except StaleMutantError as stale:
+                reason = str(stale)
+                break
             if problem and _is_clean(world, mutant.beside):
-                return MutantVerdict(mutant.name, seed, problem)
-    return MutantVerdict(mutant.name, None, "")
+                return MutantVerdict(mutant.name, seed, problem, process_time() - began)
+            if problem:
+                reason = f"seed {seed} fails without the bug, too"
+    return MutantVerdict(mutant.name, None, reason, process_time() - began)
 
 
 def _is_clean(world: WorldPlan, harmless: Mutant | None) -> bool:

@@ -15,6 +15,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from enum import Enum
+from itertools import count, cycle, takewhile
 from typing import Final
 
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
@@ -123,6 +124,14 @@ def schedule(
     return faults
 
 
+def in_rhythm(
+    rng: random.Random, seconds: float, kinds: Sequence[FaultKind], length: float, period: float
+) -> tuple[SimulatedFault, ...]:
+    """Returns one fault for each period, of the `kinds` in turn. With a long period, each strikes a whole cluster."""
+    starts = takewhile(lambda at: at + length < seconds, count(_SOON, period))
+    return tuple(SimulatedFault(at, length, kind, rng.getrandbits(32)) for at, kind in zip(starts, cycle(kinds)))
+
+
 class Nemesis:
     """Carries out a schedule; `heal` ends everything that is still going on."""
 
@@ -146,7 +155,6 @@ class Nemesis:
         self._cluster = cluster
         self._damage = DiskDamage(cluster, whole)
         self._membership = VoterMembership(world, cluster)
-        self._rivals = Rivals(cluster, self._start)
         self._voters = VoterFaults(
             world, cluster, self._damage.wipe_one, lambda member, _, length: self._lose_power([member], length)
         )
@@ -159,7 +167,7 @@ class Nemesis:
             FaultKind.CRASH: self._crash,
             FaultKind.BLACKOUT: self._blackout,
             FaultKind.DOMINO: self._domino,
-            FaultKind.RIVALS: lambda rng, length: self._rivals.stand(length),
+            FaultKind.RIVALS: Rivals(cluster, self._start, self._cut).stand,
             FaultKind.SUCCESSION: Succession(cluster, self._cut, self._all_names).strike,
             FaultKind.VOTERS: self._voters.interrupt,
             FaultKind.PAUSE: self._pause,
@@ -469,6 +477,7 @@ class Nemesis:
     async def _failing_sync(self, rng: random.Random, length: float) -> bool:
         disk = self._one_of(rng).machine.disk
         disk.failing_syncs = rng.randint(1, 3)
+        disk.failing_suffix = rng.choice(["", ".log"])  # or the write-ahead log would take nearly all failures
         await asyncio.sleep(length)
         disk.failing_syncs = 0
         return True

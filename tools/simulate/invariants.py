@@ -8,6 +8,7 @@ Looks at the nodes again and again, and raises `InvariantError` if one of these 
 - A record that is acknowledged with acks=all is below its leader's high watermark.
 - Readers of committed records get none of an aborted transaction whose marker is not replicated yet.
 - The quorum has at most one leader per epoch, and one metadata log: equal offsets have equal epochs and contents.
+- The voters that lack committed metadata on their disks are too few to elect a leader. Three never become one.
 - A node's quorum epoch never goes back, and the node votes once in each.
 - In-sync and eligible replicas have all committed records, and records that a log calls durable are on the disk.
 - The leader of a diskless partition has all committed records, however often the partition moves.
@@ -67,6 +68,7 @@ class Invariants:
         """The newest metadata from which leaders were noted."""
         cluster.on_image = self._note_leaders
         self._quorum_leaders: dict[int, int] = {}
+        self._most_voters = 0
         self._metadata: dict[int, tuple[int, int]] = {}
         """Metadata offset to its epoch and the checksum of the image there."""
         self._votes: dict[ReplicaKey, tuple[int, int]] = {}
@@ -108,6 +110,8 @@ class Invariants:
                 looked_at[partition] = looks = _looks(partition)
                 if looks == self._looked_at.get(partition):
                     continue
+                if partition not in self._looked_at:
+                    _look_at_recovered(member, partition.log)
                 self._look_at_watermark(member, partition)
                 self._look_at_disk(member, partition)
                 if partition.leading:
@@ -115,6 +119,7 @@ class Invariants:
                     key = (partition.topic_id, partition.index)
                     self._led_by(key, partition.leader_epoch, member.node_id, partition.topic)
 
+        self._look_at_committed_metadata()
         image = self.newest_image()
         if image is not None and (self._newest is None or image.offset > self._newest.offset):
             self._newest = image
@@ -137,6 +142,7 @@ class Invariants:
         if self._quorum_looks.get(member.node_id) == looks:
             return
         self._quorum_looks[member.node_id] = looks
+        _look_at_recovered(member, member.node.services.quorum._log._replica)
         kept, believed = state_in(replica._state), replica.raft.state
         if (believed.epoch, believed.voted_id) != (kept.epoch, kept.voted_id):
             raise InvariantError(
@@ -149,6 +155,20 @@ class Invariants:
             known = self._quorum_leaders.setdefault(epoch, member.node_id)
             if known != member.node_id:
                 raise InvariantError(f"nodes {known} and {member.node_id} both lead the quorum in epoch {epoch}")
+
+    def _look_at_committed_metadata(self) -> None:
+        quorums = [member.node.services.quorum for member in self._cluster.up if member.node and member.node.services]
+        replicas = [quorum._replica for quorum in quorums if quorum._replica.started and not quorum._replica._stopped]
+        for leader in (quorum for quorum in quorums if quorum.leading):
+            self._most_voters = max(self._most_voters, len(leader.voters))
+            if len(leader.voters) == 1 and self._most_voters >= _MOST_VOTERS:
+                raise InvariantError(f"the quorum had {self._most_voters} voters, and now commits on one disk")
+            committed = leader._replica.raft.high_watermark
+            lacking = {
+                replica.me for replica in replicas if replica.log.durable_offset < committed
+            } & leader.voters.keys
+            if len(lacking) >= leader.voters.majority:
+                raise InvariantError(f"the metadata are committed up to {committed}, but most voters' disks lack that")
 
     def _look_at_vote(self, member: SimulatedMember, me: ReplicaKey, kept: QuorumState) -> None:
         """Checks the vote on the disk, because no answer may be given before it is there."""
@@ -215,7 +235,7 @@ class Invariants:
         if not member.machine.disk.names.exists(active.file.path):
             return
         inode = member.machine.disk.names.get(active.file.path)
-        size, stable = active.size + log.tail.logged_bytes, inode.stable
+        size, stable = active.size + log.tail.logged_bytes, inode.intact
         if stable < size and log.generation.has_entries:
             stable = _stable_with_entries(member, log, stable)
         if stable < size:
@@ -490,6 +510,14 @@ def _stable_with_entries(member: SimulatedMember, log: Log, stable: int) -> int:
             if entry.segment == log.segments.active.base_offset and entry.position <= stable:
                 stable = max(stable, entry.position + entry.size)
     return stable
+
+
+def _look_at_recovered(member: SimulatedMember, log: Log) -> None:
+    """No later sync writes the bytes of a failed one, so a start must write them again."""
+    names = member.machine.disk.names
+    for path in (segment.file.path for segment in log.segments.all):
+        if not log.failed and names.exists(path) and names.get(path).intact < names.get(path).stable:
+            raise InvariantError(f"node {member.node_id} relies on bytes of {path} that a failed sync has lost")
 
 
 def _looks(partition: Partition) -> _Looks:

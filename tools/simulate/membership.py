@@ -30,6 +30,8 @@ from tools.simulated_runtime import Simulation
 _MOST_NODES: Final = 8
 _PATIENCE: Final = 3.0
 _TIMEOUT_MS: Final = 2000
+_HANDOVER_MS: Final = 20_000
+"""An election waits for the end of a deaf leader's lease."""
 _TOPIC: Final = 2
 _SET: Final = 0
 _SOON: Final = 0.05
@@ -126,9 +128,11 @@ class _Operator:
 
     async def move_coordinators(self, moving: Callable[[int], None]) -> bool:
         """Removes the node's replicas if enough others exist. Otherwise another replica becomes the preferred one."""
-        seen = await self._topics()
-        internal = [topic for topic in seen.topics if topic.name in _COORDINATOR_TOPICS]
-        leaders = [partition.leader_id for topic in internal for partition in topic.partitions]
+        await self._topics()  # with sprawl.routing=any, this answer hides the leaders
+        images = (member.node.image for member in self._members if member.up and member.node is not None)
+        image = max(filter(None, images), key=lambda image: image.offset, default=None)
+        internal = [image.topics[name] for name in _COORDINATOR_TOPICS if image and name in image.topics]
+        leaders = [partition.leader for topic in internal for partition in topic.partitions]
         if not leaders or (node := self._rng.choice(leaders)) < 0:
             return False
         spare = [member.node_id for member in self._members if member.node_id != node]
@@ -136,20 +140,19 @@ class _Operator:
         for topic in internal:
             moved = []
             for partition in topic.partitions:
-                if partition.leader_id == node:
-                    replicas = dict.fromkeys(
-                        [*(each for each in partition.replica_nodes if each != node), *spare, node]
-                    )
-                    wanted = list(replicas)[: min(len(partition.replica_nodes), 3)]  # a move shows old and new ones
-                    moved.append(ReassignablePartition(partition_index=partition.partition_index, replicas=wanted))
+                if partition.leader == node:
+                    replicas = dict.fromkeys([*(each for each in partition.replicas if each != node), *spare, node])
+                    wanted = list(replicas)[: min(len(partition.replicas), 3)]  # a move shows old and new ones
+                    moved.append(ReassignablePartition(partition_index=partition.index, replicas=wanted))
             if moved:
-                topics.append(ReassignableTopic(name=topic.name or "", partitions=moved))
+                topics.append(ReassignableTopic(name=topic.name, partitions=moved))
         request = AlterPartitionReassignmentsRequest(timeout_ms=_TIMEOUT_MS, topics=topics)
         await self._client.request(request, expect=AlterPartitionReassignmentsResponse)
         await asyncio.sleep(self._rng.random() * _SOON)
         moving(node)
         await self._client.request(
-            ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_TIMEOUT_MS),
+            ElectLeadersRequest(election_type=0, topic_partitions=None, timeout_ms=_HANDOVER_MS),
+            timeout=_HANDOVER_MS / 1000,
             expect=ElectLeadersResponse,
         )
         return True

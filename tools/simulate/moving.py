@@ -27,6 +27,7 @@ from tools.simulate.links import (
     names_of,
     order_until_done,
     replica_batches,
+    replicas_of,
     send,
     stored_batches,
     without_producer,
@@ -82,8 +83,9 @@ class SimulatedMove:
         copy: SimulatedCluster,
         partitions: int,
         rng: random.Random,
-        ambush: str = "",
-        consumers: str = "",
+        ambush: str,
+        consumers: str,
+        pauses: Sequence[float],
     ) -> None:
         """`ambush`: one of `AMBUSHES` for all promotions; empty: any. `consumers`: one of `CONSUMERS`, or empty."""
         self._consumers = consumers
@@ -94,7 +96,6 @@ class SimulatedMove:
         self._rng = rng
         self._at_copy = clients_of(copy)
         self._at_source = clients_of(source)
-        pauses = (0.005,) if ambush else (0.05, 0.2)
         self._producers = [MovingProducer(runtime, index, rng.choice(pauses)) for index in (0, *range(partitions))]
         for producer in self._producers if ambush else ():
             producer.patiences_ms = (2000,)  # a repeated batch would make up for a lost one
@@ -155,9 +156,12 @@ class SimulatedMove:
 
     @asynccontextmanager
     async def _lagging_follower(self) -> AsyncIterator[None]:
-        """A follower here gets no records for a moment, and the leader dies right after the promotion."""
+        """The next leader here gets no records for a moment, and the leader dies right after the promotion."""
         leader, others = await self._leader(self._copy, self._at_copy)
-        self._cut(leader, [self._rng.choice(others)], 0.9)
+        heir = self._rng.choice(others)
+        with suppress(KeyError):
+            heir = next((member for member in replicas_of(self._copy, 0) if member is not leader), heir)
+        self._cut(leader, [heir], 0.9)
         await asyncio.sleep(0.3)
         yield
         if leader.up:

@@ -7,6 +7,7 @@ harmless.
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import importlib
 import inspect
@@ -19,6 +20,9 @@ from types import FunctionType
 from typing import Any
 
 from tools.simulate.faults import FaultKind
+
+_misfits: dict[str, str] = {}
+"""Errors of planted functions, by their file names."""
 
 
 class StaleMutantError(Exception):
@@ -55,14 +59,35 @@ def planted(mutant: Mutant) -> Iterator[None]:
         changed = f"from __future__ import annotations\n{source.replace(mutant.old, mutant.new)}"
         file = f"<mutant {mutant.name} of {mutant.where}>"
         linecache.cache[file] = (len(changed), None, changed.splitlines(keepends=True), file)  # for a second change
-        code = compile(changed, file, "exec")
+        code = compile(_watched(changed), file, "exec")
         function.__globals__.setdefault("asyncio", asyncio)  # changes use it, also in modules that do not
+        function.__globals__["_note_misfit"] = _note_misfit
         exec(code, dict(function.__globals__), namespace)
         original, function.__code__ = function.__code__, _plain(namespace[function.__name__]).__code__
         try:
             yield
         finally:
             function.__code__ = original
+            misfit = _misfits.pop(file, None)
+        if misfit is not None:
+            raise StaleMutantError(f"{mutant.name}: the change does not fit {mutant.where}: {misfit}")
+
+
+def _watched(source: str) -> ast.Module:
+    """Lets the function report names that are gone. Such an error fails a world too, but is not the planted bug."""
+    module = ast.parse(source)
+    (guard,) = ast.parse("try: pass\nexcept (AttributeError, NameError) as _error: _note_misfit(_error); raise").body
+    function = module.body[-1]
+    guard.body = function.body
+    function.body = [guard]
+    return module
+
+
+def _note_misfit(error: AttributeError | NameError) -> None:
+    trace = error.__traceback__
+    is_of_none = isinstance(error, AttributeError) and error.obj is None
+    if trace is not None and trace.tb_next is None and not is_of_none:
+        _misfits[trace.tb_frame.f_code.co_filename] = str(error)
 
 
 def _found(mutant: Mutant) -> FunctionType:

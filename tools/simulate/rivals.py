@@ -7,19 +7,38 @@ stands for election. By chance alone this happens once in many thousand election
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import random
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final
 
 from sprawl.raft.raft import Role
 from sprawl.raft.replica import QuorumReplica
 from tools.simulate.cluster import SimulatedCluster, SimulatedMember
 
+_BEHIND_SECONDS: Final = 2.0
+
 
 class Rivals:
-    def __init__(self, cluster: SimulatedCluster, start: Callable[[SimulatedMember], None]) -> None:
+    def __init__(
+        self,
+        cluster: SimulatedCluster,
+        start: Callable[[SimulatedMember], None],
+        cut: Callable[[Sequence[tuple[str, str]], float], Awaitable[bool]],
+    ) -> None:
+        self._cut = cut
         self._cluster = cluster
         self._start = start
 
-    async def stand(self, length: float) -> bool:
+    async def stand(self, rng: random.Random, length: float) -> bool:
+        """Half of the time, one voter has missed the leader's last records."""
+        roles = {member.name: replica.raft.role for member in self._cluster.up if (replica := _voting(member))}
+        followers = [name for name, role in roles.items() if role is Role.FOLLOWER]
+        if followers and rng.random() < 0.5:
+            behind = rng.choice(followers)
+            await self._cut([(name, behind) for name, role in roles.items() if role is Role.LEADER], _BEHIND_SECONDS)
+        return await self._depose(length)
+
+    async def _depose(self, length: float) -> bool:
         """The leader is back after `length` seconds. False if there is none, or fewer than two others vote."""
         voters = {each.node_id: (each, replica) for each in self._cluster.up if (replica := _voting(each)) is not None}
         leader = next((each for each, replica in voters.values() if replica.raft.role is Role.LEADER), None)

@@ -150,7 +150,7 @@ def _simulate_variant(outcome: WorldOutcome, earlier: Story | None) -> Story:
         except Exception as problem:
             log.exception("the world has failed")
             outcome.problems.append(_described(problem))
-        for member in story.stage.cluster.members.values():
+        for member in (member for cluster in story.clusters() for member in cluster.members.values()):
             outcome.problems += [f"{member.name} is no copy: {text}" for text in member.endings if COPY_REFUSED in text]
         outcome.done += story.done
         outcome.virtual_seconds += simulation.now - story.slept_seconds

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
 from typing import Any, ClassVar, Self
 
 from sprawl.runtime.tasks import cancel_all
+from tools.simulate.cluster import SimulatedCluster
 from tools.simulate.workload import ClientStage, RunningWorkloads
 from tools.simulate.world import WorldChoices
 from tools.simulated_runtime import Simulation
@@ -44,6 +45,9 @@ class Story(ABC):
     @abstractmethod
     def build(self) -> ClientStage:
         """Draws the story, and prepares its cluster."""
+
+    def clusters(self) -> Collection[SimulatedCluster]:
+        return [self.stage.cluster]
 
     def workloads(self, drawn: Collection[str]) -> Collection[str]:
         """Returns the names of the workloads if the plan has none."""

@@ -12,7 +12,7 @@ import posixpath
 import random
 from collections.abc import Callable
 from copy import deepcopy
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import Enum
 from errno import EEXIST, EISDIR, ENOENT, ENOTDIR, ENOTEMPTY
 from functools import lru_cache
@@ -65,6 +65,11 @@ class Inode:
     @property
     def stable(self) -> int:
         return self._stable
+
+    @property
+    def intact(self) -> int:
+        """Returns the number of stable bytes before the first one that a failed sync has lost."""
+        return min([self._stable, *(start for start, _ in self._doomed)])
 
     def synced_data(self) -> bytes:
         """Returns the bytes that surely outlast a power failure. Unsynced overwrites are left out."""
@@ -187,6 +192,8 @@ class SimulatedDisk:
         """Chance that of the unsynced bytes a power failure leaves, some sectors are garbage."""
         self.failing_syncs = 0
         """Number of next syncs that fail with EIO. The data that they should have synced are lost."""
+        self.failing_suffix = ""
+        """Only the syncs of paths with this end fail."""
         self.failing_reads = 0
         self.failing_appends = 0
         self.names = Names()
@@ -262,7 +269,7 @@ class SimulatedDisk:
             raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 
     def sync_error(self, path: str) -> OSError | None:
-        if self.failing_syncs:
+        if self.failing_syncs and path.endswith(self.failing_suffix):
             self.failing_syncs -= 1
             return OSError(errno.EIO, os.strerror(errno.EIO), path)
         return None
@@ -297,11 +304,14 @@ class _Change:
     path: str
     inode: Inode | None = None
     target: str = ""
+    directories: tuple[str, str] = field(init=False)
+    """A sync of either makes the change durable. Each sync looks at all pending changes."""
 
-    def touches(self, directory: str) -> bool:
-        if posixpath.dirname(self.path) == directory:
-            return True
-        return self.kind is _NameChange.MOVE and posixpath.dirname(self.target) == directory
+    def __post_init__(self) -> None:
+        self._note_directories()
+
+    def _note_directories(self) -> None:
+        self.directories = posixpath.dirname(self.path), posixpath.dirname(self.target)
 
     def apply(self, tree: Tree) -> None:
         if self.kind is _NameChange.PUT:
@@ -318,8 +328,10 @@ class _Change:
         """The directory that this happened in has got another name since."""
         if _within(self.path, old):
             self.path = new + self.path[len(old) :]
+            self._note_directories()
         if self.kind is _NameChange.MOVE and _within(self.target, old):
             self.target = new + self.target[len(old) :]
+            self._note_directories()
 
 
 def _within(path: str, directory: str) -> bool:
@@ -413,7 +425,7 @@ class Names:
         self._check_directory(directory)
         left: list[_Change] = []
         for change in self._pending:
-            if change.touches(directory):
+            if directory in change.directories:
                 change.apply(self._durable)
             else:
                 left.append(change)

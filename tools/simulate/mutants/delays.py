@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tools.simulate.faults import FaultKind
-from tools.simulate.mutants.worlds import OF_COORDINATORS, SMALL
+from tools.simulate.mutants.worlds import FAILOVERS, OF_COORDINATORS, SMALL
 from tools.simulate.planting import Mutant
 
 _DELAYS: Final = {**SMALL, "workloads": ("records", "delays")}
@@ -47,8 +47,8 @@ MUTANTS: Final = (
         f"{_COPIER}.__init__",
         "{source.id}-{partition}",
         "{source.id}-{partition}-{dependencies.quorum.node_id}",
-        kinds=(FaultKind.PAUSE,),
-        world=_DELAYS,
+        kinds=(FaultKind.SPLIT,),
+        world={**FAILOVERS, "workloads": ("records", "delays")},
         also=Mutant("", f"{_COPIER}._progress", "require_stable=True", "require_stable=False", also=_SLOW_COPIER),
     ),
 )

@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import Final
 
 from tools.simulate.faults import FaultKind
-from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.mutants.worlds import FAILOVERS, SMALL
 from tools.simulate.planting import Mutant
 
 _DISKLESS: Final = {**SMALL, "partitions": 3, "diskless": True}
+_TAKEOVERS: Final = {**FAILOVERS, "workloads": ("records",), "diskless": True}
 _OF_MOVES: Final = (FaultKind.MOVES, FaultKind.KILL)
 _SHORT_JOURNALS: Final = Mutant("", "sprawl.diskless.writer:JournalWriter._keep", ">= _TOGETHER", ">= 2")
 """A node deletes its objects in small groups, and so more often."""
@@ -41,6 +42,9 @@ _OFTEN_SWEPT: Final = Mutant(
         "", "sprawl.diskless.tails:sweep", "now_ms - found.newest_ms < grace_ms", "now_ms - found.newest_ms < 1000"
     ),
 )
+_LATE_CATALOGS: Final = Mutant(
+    "", "sprawl.tiers.topic:TierTopic._follow", "await client.find()", "await sleep(1); await client.find()"
+)
 _OF_JOURNALS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.ELECT, FaultKind.STORE_BAD, FaultKind.ISOLATION)
 
 MUTANTS: Final = (
@@ -49,16 +53,16 @@ MUTANTS: Final = (
         "sprawl.diskless.writer:JournalWriter._acknowledge",
         "if not await asyncio.shield(putting):",
         "if False:",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
     ),
     Mutant(
         "takeover-without-a-seal",
         "sprawl.diskless.partitions:DisklessPartitions._sealed",
         "seal(self._store, journal)",
         "__import__('sprawl.diskless.tails', fromlist=['x'])._probable_end(self._store, journal, 0, 0)",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
     ),
     Mutant(
         "seal-in-the-own-journal",
@@ -81,16 +85,16 @@ MUTANTS: Final = (
         "sprawl.tiers.journal_catalog:JournalCatalog.needs",
         "return tail.section == section and",
         "return False and",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
     ),
     Mutant(
         "producers-of-the-tail-forgotten",
         "sprawl.diskless.tail_copy:TailCopy.finish",
         "log = self._replica.log",
         "log = self._replica.log; log.producers.clear()",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.ISOLATION,),
+        world={**_TAKEOVERS, "pause": 0.01, "eager": False},
     ),
     Mutant(
         "tail-not-copied",
@@ -105,8 +109,8 @@ MUTANTS: Final = (
         "sprawl.diskless.writer:JournalWriter._store_object",
         "self.latency = clock.monotonic() - began",
         "[each.log.flusher.stored(part.end_offset) for part, each in zip(wanted.header.parts, wanted.sections)]",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.STORE_BAD,),
+        world={**_TAKEOVERS, "rhythm": (2, 2.1), "pause": 0.05, "partitions": 1},
     ),
     Mutant(
         "object-put-again-under-the-next-number",
@@ -121,8 +125,8 @@ MUTANTS: Final = (
         "sprawl.diskless.writer:JournalWriter._store_object",
         "own = await self._is_own(key, wanted)",
         "own = True",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
     ),
     Mutant(
         "own-object-taken-for-a-seal",
@@ -137,20 +141,21 @@ MUTANTS: Final = (
         "sprawl.tiers.journal_catalog:JournalCatalog.claim",
         "await self._write(key, leader_epoch, RecordKind.CLAIM)",
         "pass",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.MOVES,),
+        world={**_TAKEOVERS, "rhythm": (0.5, 0.7), "partitions": 1},
         also=Mutant(
             "", "sprawl.tiers.catalog:Catalog._journal", "if record.replaces != self.tail.section:", "if False:"
         ),
+        beside=_LATE_CATALOGS,
     ),
     Mutant(
         "clients-served-before-the-section-is-named",
         "sprawl.diskless.partitions:DisklessPartitions._lead",
         "await self._catalog.name_section(key, epoch, section.name, standing.section)",
-        "asyncio.get_running_loop().call_later(3, self._background.run, "
+        "asyncio.get_running_loop().call_later(3, self._spawn, "
         "self._catalog.name_section(key, epoch, section.name, standing.section), 'name')",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
     ),
     Mutant(
         "start-not-read-after-a-seal",
@@ -158,16 +163,23 @@ MUTANTS: Final = (
         "if await first_number(store, journal) <= number:",
         "if True:",
         kinds=(FaultKind.MOVES,),
-        world=_DISKLESS,
-        also=_SLOW_SEALERS,
+        world={
+            **_TAKEOVERS,
+            "rhythm": (0.5, 12),
+            "partitions": 1,
+            "seconds": 60,
+            "settings": {"sprawl.tier.delete.grace.ms": "4000"},
+        },
+        beside=_SLOW_SEALERS,
+        also=Mutant("", "sprawl.diskless.tails:_refuse_loss", "if last > end and", "if False and"),
     ),
     Mutant(
         "journal-objects-deleted-before-start-is-raised",
         "sprawl.diskless.writer:JournalWriter.trim",
         "await raise_start(self._store, self.journal, gone[-1].end)",
         "pass",
-        kinds=_OF_JOURNALS,
-        world=_DISKLESS,
+        kinds=(FaultKind.PAUSE,),
+        world=_TAKEOVERS,
         also=_SHORT_JOURNALS,
     ),
     Mutant(
@@ -176,7 +188,7 @@ MUTANTS: Final = (
         "rest = [key for key in rest if key != key_of(journal, end)]",
         "pass",
         kinds=(FaultKind.PAUSE,),
-        world=_DISKLESS,
+        world={**_TAKEOVERS, "rhythm": (20, 22)},
         also=_OFTEN_SWEPT,
     ),
     Mutant(
@@ -192,8 +204,12 @@ MUTANTS: Final = (
         "sprawl.tiers.restorable:read_restorable",
         "find_later_segments(store, backup, segments)",
         "find_later_segments(store, backup, {})",
-        kinds=(FaultKind.KILL, FaultKind.ELECT),
         story="restore",
-        world=_DISKLESS,
+        world={
+            **_TAKEOVERS,
+            "faults": (),
+            "settings": {"sprawl.tier.backup.interval.ms": "60000", "sprawl.tier.backup.age.ms": "600000"},
+        },
+        beside=_SHORT_JOURNALS,
     ),
 )

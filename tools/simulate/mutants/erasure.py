@@ -25,5 +25,6 @@ MUTANTS: Final = (
         'self._result.unsearched.append(f"node',
         'str(f"node',
         tiered=False,
+        rhythm=(8, 10),
     ),
 )

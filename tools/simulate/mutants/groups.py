@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from tools.simulate.faults import FaultKind, SimulatedFault
-from tools.simulate.mutants.worlds import OF_COORDINATORS, REPLICA, SMALL
+from tools.simulate.mutants.worlds import FAILOVERS, NEVER_DESERTED, OF_COORDINATORS, SMALL
 from tools.simulate.planting import Mutant
 
 _PROOF: Final = "sprawl.partitions.leader_proof:LeaderProof"
@@ -28,7 +28,7 @@ MUTANTS: Final = (
         "sprawl.groups.shard:Shard.replay",
         "self.apply_pause(record)",
         "pass",
-        world={"workloads": ()},
+        world={"workloads": (), "twists": {"failover in a pause": True}},
         story="pauses",
     ),
     Mutant(
@@ -47,20 +47,23 @@ MUTANTS: Final = (
         also=Mutant(
             "", "sprawl.coordinators.journal:CoordinatorJournal._append_at_once", "if commit.settled and", "if True or"
         ),
+        kinds=(FaultKind.SPLIT,),
+        world={**FAILOVERS, "workloads": ("stale-answers",)},
     ),
     Mutant(
         "offsets-read-before-they-are-all-known",
         "sprawl.internal_topics.keyed_log:KeyedLog.established",
         "await source.until_established()",
         "pass",
+        kinds=(FaultKind.KILL,),
+        world={**FAILOVERS, "workloads": ("stale-answers",), "latency": 0.03, "rhythm": (1, 3)},
     ),
     Mutant(
         "task-given-before-it-is-given-up",
         "sprawl.groups.streams.state:StreamsGroupState.may_run",
         "return not running and self.may_copy(task, member_id)",
         "return True",
-        kinds=OF_COORDINATORS,
-        world=_TASKS,
+        world={**_TASKS, "faults": (), "pause": 0.5},
     ),
     Mutant(
         "share-state-not-stored",
@@ -77,6 +80,6 @@ MUTANTS: Final = (
         "True",
         kinds=(FaultKind.SPLIT,),
         world={**_SHARES, "eager": True, "partitions": 3, "queue": {}, "faults": (_LONG_SPLIT,)},
-        also=Mutant("", f"{REPLICA}.is_deserted", "self.insync is not None and", "False and"),
+        also=NEVER_DESERTED,
     ),
 )

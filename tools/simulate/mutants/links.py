@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from tools.simulate.mutants.worlds import NEVER_DESERTED
 from tools.simulate.planting import Mutant
 
 _FETCHER: Final = "sprawl.links.fetcher:MirrorFetcher"
@@ -16,6 +17,7 @@ _UNCHECKED_END: Final = Mutant(
 _LOSES_RECORDS: Final = {"unclean": True, "low_epochs": False, "workloads": ()}
 _FOLLOWS: Final = {"workloads": ()}
 _MOVES: Final = {"workloads": (), "seconds": 5, "consumers": "", "round_trip": 0.0}
+_AMBUSHED: Final = {**_MOVES, "seconds": 0, "partitions": 1, "latency": 0.003, "pauses": [0.05]}
 MUTANTS: Final = (
     Mutant(
         "epoch-not-raised",
@@ -47,7 +49,7 @@ MUTANTS: Final = (
         "committed if committed.offset <= end else",
         "committed if True else",
         story="link",
-        world=_FOLLOWS,
+        world={**_FOLLOWS, "unclean": False, "seconds": 60},
     ),
     Mutant(
         "held-records-appended-before-the-last-read",
@@ -65,7 +67,7 @@ MUTANTS: Final = (
         "while partition.log.log_end_offset < end",
         also=_UNCHECKED_END,
         story="move",
-        world={**_MOVES, "ambush": "lagging_follower"},
+        world={**_AMBUSHED, "ambush": "lagging_follower"},
     ),
     Mutant(
         "unanswered-request-forgotten",
@@ -94,8 +96,10 @@ MUTANTS: Final = (
         "elif replica.surely_leads",
         "elif True",
         story="move",
-        world={**_MOVES, "ambush": "isolated_leader"},
-        also=Mutant("", f"{_FORWARDER}._ready_streams", "writes.partition.replica.surely_leads", "True"),
+        world={**_AMBUSHED, "ambush": "isolated_leader"},
+        also=Mutant(
+            "", f"{_FORWARDER}._ready_streams", "writes.partition.replica.surely_leads", "True", also=NEVER_DESERTED
+        ),
     ),
     Mutant(
         "producers-unknown-after-the-way-back",
@@ -119,7 +123,7 @@ MUTANTS: Final = (
         "reset_share_offsets(name, starts)",
         "reset_share_offsets(name, {})",
         story="move",
-        world={**_MOVES, "consumers": "share"},
+        world={**_MOVES, "consumers": "share", "partitions": 1, "pauses": [1.0]},
     ),
     Mutant(
         "ids-from-0",

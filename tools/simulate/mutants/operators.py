@@ -5,60 +5,108 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
+from tools.simulate.operators import maintenance, repairs
+from tools.simulate.operators.world import NOTES
 from tools.simulate.planting import Mutant
 
 _LOGS: Final = "sprawl.server.recovery.logs:RecoveredLogs"
 _GUARD: Final = "sprawl.node.recovery_guard:RecoveryGuard"
+_PLAIN: Final = {
+    "nodes": 3,
+    "replicas": 3,
+    "min_isr": 2,
+    "diskless": (),
+    "second_region": False,
+    "tables": (),
+    "fault_pause": 60,
+}
+_STALE: Final = {
+    **_PLAIN,
+    "steps": [repairs.recover],
+    "tiered": True,
+    "settings": {},
+    "twists": {"stale survivor": True, "survivor runs on": False, "newer topic": True},
+}
+_STALE_WITHOUT_BUCKET: Final = {**_STALE, "tiered": False}
+_RESTORED: Final = {
+    **_PLAIN,
+    "steps": [repairs.restore_all],
+    "nodes": 1,
+    "replicas": 1,
+    "min_isr": 1,
+    "tiered": True,
+    "settings": repairs.LATE_UPLOADS,
+}
 _OF_REPAIRS: Final = (
-    Mutant("recovery-ignores-the-bucket", f"{_LOGS}.plan", "await self._repair_catalogs(self._bucket)", "pass"),
+    Mutant(
+        "recovery-ignores-the-bucket",
+        f"{_LOGS}.plan",
+        "await self._repair_catalogs(self._bucket)",
+        "pass",
+        world=_STALE,
+    ),
     Mutant(
         "recovery-ignores-newer-topics",
         "sprawl.server.recover_quorum:recover_nodes",
         "plan.obstacles and not accept_loss",
         "False",
+        world=_STALE,
     ),
     Mutant(
         "sweeps-delete-former-objects",
         "sprawl.tiers.former_objects:FormerObjects.kept",
         "if not former or",
         "if True or",
+        world={**_STALE, "settings": repairs.NO_TRASH},
     ),
     Mutant(
         "table-follows-a-loss",
         "sprawl.tables.table_writer:TableWriter._delete_lost",
         "not self._settings.deletes_lost and",
         "False and",
+        world={**_STALE, "tables": [NOTES]},
     ),
     Mutant(
         "survivor-thinks-it-is-current",
         "sprawl.server.recovery.plan:plan_recovery",
         "max(own.heard_ms for _, own in known)",
         "runtime.clock.wall_ms()",
+        world=_STALE_WITHOUT_BUCKET,
     ),
     Mutant(
         "schema-ids-go-on",
         "sprawl.metadata.recoveries:above_lost_schemas",
         "_at_random(_SCHEMA_IDS_SKIPPED, recovery_id)",
         "0",
+        world=_STALE_WITHOUT_BUCKET,
     ),
     Mutant(
         "producer-epochs-go-on",
         "sprawl.transactions.state_machine:TransactionStateMachine.is_former",
         "self._first_valid_id",
         "0",
+        world=_STALE_WITHOUT_BUCKET,
     ),
-    Mutant("two-recoveries-both-serve", f"{_GUARD}._refuse_rival", "own.rank < other.rank", "False"),
+    Mutant(
+        "two-recoveries-both-serve",
+        f"{_GUARD}._refuse_rival",
+        "own.rank < other.rank",
+        "False",
+        world={**_STALE_WITHOUT_BUCKET, "steps": [repairs.recover_two], "nodes": 4, "twists": {"kept node": False}},
+    ),
     Mutant(
         "restore-keeps-newest-offsets",
         "sprawl.operations.restored_groups:_at_moment",
         "if moment_ms is None:",
         "if True:",
+        world=_RESTORED,
     ),
     Mutant(
         "restore-names-no-transaction",
         "sprawl.tiers.restore_moment:_LateTransactions.by_producer",
         "return spans",
         "return {}",
+        world=_RESTORED,
     ),
 )
 _OF_MAINTENANCE: Final = (
@@ -67,21 +115,42 @@ _OF_MAINTENANCE: Final = (
         "sprawl.node.stops_feature:StopsFeature._with_grant",
         "not self._has_grants",
         "True",
+        world={"steps": [maintenance.grow, maintenance.stop_together, maintenance.stop_together]},
     ),
-    Mutant("grant-never-ends", "sprawl.controller.stop_grants:StopGrants.end", ">= GRANT_SECONDS", "< 0"),
+    Mutant(
+        "grant-never-ends",
+        "sprawl.controller.stop_grants:StopGrants.end",
+        ">= GRANT_SECONDS",
+        "< 0",
+        world={"steps": [maintenance.grow, maintenance.abandon_a_stop]},
+    ),
     Mutant(
         "stops-beside-a-dead-machine",
         "sprawl.controller.stops:StopJudge.stop_obstacle",
         "self._census.hosts[broker]",
         "frozenset()",
+        world={"steps": [maintenance.grow, maintenance.update_beside_a_dead_machine]},
     ),
-    Mutant("empty-pods-are-ready", "sprawl.controller.stops:StopJudge._backlog", "< _BUDGET_HOLDERS", "< 0"),
-    Mutant("queued-growth-is-overlooked", "sprawl.controller.stops:ReplicaCensus._coming", "[:missing]", "[:0]"),
+    Mutant(
+        "empty-pods-are-ready",
+        "sprawl.controller.stops:StopJudge._backlog",
+        "< _BUDGET_HOLDERS",
+        "< 0",
+        world={"steps": [maintenance.grow_and_evict]},
+    ),
+    Mutant(
+        "queued-growth-is-overlooked",
+        "sprawl.controller.stops:ReplicaCensus._coming",
+        "[:missing]",
+        "[:0]",
+        world={"steps": [maintenance.grow_and_evict]},
+    ),
     Mutant(
         "second-machine-is-needed",
         "sprawl.metadata.growth_minimum:copies_needed",
         "min(noted.copies, min_insync_replicas)",
         "min_insync_replicas",
+        world={"steps": [maintenance.add_machine, maintenance.lose_second_machine]},
     ),
 )
 MUTANTS: Final = tuple(

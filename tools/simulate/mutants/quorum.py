@@ -5,26 +5,38 @@ from __future__ import annotations
 from typing import Final
 
 from tools.simulate.faults import FaultKind
-from tools.simulate.mutants.worlds import SMALL
+from tools.simulate.mutants.worlds import FAILOVERS, SMALL
 from tools.simulate.planting import Mutant
 
 _RAFT: Final = "sprawl.raft.raft:Raft"
 _MANY_PROPOSALS: Final = {**SMALL, "workloads": ("records", "recreated")}
 """Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
+_QUORUM: Final = {**FAILOVERS, "workloads": ("records", "recreated"), "partitions": 1}
 
 MUTANTS: Final = (
-    Mutant("vote-not-kept", "sprawl.raft.replica:QuorumReplica._keep", "keep(self._state, state)", "pass"),
+    Mutant(
+        "vote-not-kept",
+        "sprawl.raft.replica:QuorumReplica._keep",
+        "keep(self._state, state)",
+        "pass",
+        kinds=(FaultKind.RIVALS,),
+        world={**_QUORUM, "rhythm": (1, 3)},
+    ),
     Mutant(
         "two-votes-in-an-epoch",
         f"{_RAFT}.vote_requested",
         "voted = self.state.voted_id != NOBODY",
         "self.state = QuorumState(self.state.epoch, begun=self.state.begun); voted = False",
+        kinds=(FaultKind.RIVALS,),
+        world={**_QUORUM, "rhythm": (1, 3), "latency": 0.03, "jitter": 0.001},
     ),
     Mutant(
         "vote-for-a-shorter-log",
         f"{_RAFT}.vote_requested",
         "up_to_date = (last_epoch, end_offset) >= (self._log.last_epoch, self._log.end_offset)",
         "up_to_date = True",
+        kinds=(FaultKind.RIVALS,),
+        world={**_QUORUM, "rhythm": (1, 4), "seconds": 40},
     ),
     Mutant(
         "committed-by-a-minority",
@@ -39,19 +51,32 @@ MUTANTS: Final = (
         f"{_RAFT}.tick",
         "case _ if not (self.is_voter or self._needed):",
         "case _ if not self.is_voter:",
+        kinds=(FaultKind.VOTERS,),
+        world={**_QUORUM, "nodes": 4},
     ),
-    Mutant("elected-by-a-minority", f"{_RAFT}._count", "if granted >= voters.majority:", "if granted:"),
+    Mutant(
+        "elected-by-a-minority",
+        f"{_RAFT}._count",
+        "if granted >= voters.majority:",
+        "if granted:",
+        kinds=(FaultKind.RIVALS,),
+        world={**_QUORUM, "rhythm": (1, 3)},
+    ),
     Mutant(
         "metadata-fetched-before-it-is-durable",
         "sprawl.raft.following:Follower._append",
         "await self._while_mending(self._sync())",
         "pass",
         also=Mutant("", "sprawl.raft.following:Follower._request", "replica.log.durable_offset >= end_offset", "True"),
+        kinds=(FaultKind.SLOW_DISK,),
+        world={**_QUORUM, "rhythm": (4, 1)},
     ),
     Mutant(
         "a-single-voter-will-do",
         "sprawl.controller.voter_changes:next_voters",
         "size = max(here, min(_FEWEST, wanted_size(len(registered), limit)))",
         "size = here",
+        kinds=(FaultKind.CRASH,),
+        world={**_QUORUM, "rhythm": (8, 10)},
     ),
 )

@@ -4,8 +4,16 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.simulate.faults import FaultKind, SimulatedFault
-from tools.simulate.mutants.worlds import FAR_REPLICAS, OF_LEADERS, RECORDS, REPLICA
+from tools.simulate.faults import FaultKind
+from tools.simulate.low_limits import LowLimits
+from tools.simulate.mutants.worlds import (
+    FAILOVERS,
+    ONE_BY_ONE,
+    QUICK_SETTINGS,
+    RECORDS,
+    REPLICA,
+    SUCCESSIONS,
+)
 from tools.simulate.planting import Mutant
 
 _PARTITION: Final = "sprawl.partitions.partition:Partition"
@@ -13,19 +21,32 @@ _WAITING: Final = "sprawl.partitions.waiting:WaitingRoom"
 _INSYNC: Final = "sprawl.partitions.insync:InSync"
 _FETCHER: Final = "sprawl.partitions.fetcher:ReplicaFetcher"
 _DELTA: Final = "sprawl.metadata.delta:_Delta"
-_QUESTIONED: Final = {**RECORDS, "workloads": ("records", "stale-answers"), "eager": False}
-_REJECTED: Final = {**_QUESTIONED, "faults": tuple(SimulatedFault(at, 2.0, FaultKind.REJECT, at) for at in (3, 14))}
-"""Each of two nodes in turn is replaced, while clients still reach it."""
+_ALL_NEEDED: Final = {**FAILOVERS, "settings": {**QUICK_SETTINGS, "min.insync.replicas": "3"}}
+"""A replica of an internal topic stays eligible when it leaves the in-sync replicas."""
+_QUESTIONED: Final = {
+    **RECORDS,
+    "workloads": ("records", "stale-answers"),
+    "eager": False,
+    "limits": LowLimits(last_epoch=32_766, snapshot_bytes=20_000),
+    "late_isr_changes": False,
+}
+_REJECTED: Final = {**_QUESTIONED, **ONE_BY_ONE, "partitions": 3, "pause": 0.2, "rhythm": (1, 4.5)}
+"""One node after another is replaced, while clients still reach it."""
+_LONG_REJECTED: Final = {**FAILOVERS, "workloads": ("records", "leader-acks"), "rhythm": (2, 8)}
+"""Outlasts the time for which the judge excuses the answers of a replaced leader."""
+_SHORT_LAG: Final = {
+    "broker.heartbeat.interval.ms": "10000",
+    "broker.session.timeout.ms": "50000",
+    "replica.lag.time.max.ms": "500",
+    "replica.fetch.wait.max.ms": "100",
+}
+"""Followers leave the in-sync replicas long before they are fenced."""
 _HANDED_OVER: Final = {
     **_QUESTIONED,
-    "nodes": 5,
-    "settings": {
-        "broker.heartbeat.interval.ms": "4000",
-        "broker.session.timeout.ms": "20000",
-        "replica.lag.time.max.ms": "500",
-        "replica.fetch.wait.max.ms": "100",
-    },
-    "faults": tuple(SimulatedFault(at, 1.2, FaultKind.COORDINATORS, at) for at in range(4, 25, 4)),
+    "settings": _SHORT_LAG,
+    "pause": 0.5,
+    "rhythm": (2, 7),
+    "seconds": 60,
 }
 """Former coordinators leave the in-sync replicas before their leases end."""
 _BUSY_REPLICAS: Final = Mutant(
@@ -42,40 +63,40 @@ MUTANTS: Final = (
         f"{REPLICA}.settle_when_safe",
         "elif all_replicas:",
         "elif False:",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "ack-of-a-duplicate-before-its-replication",
         f"{_PARTITION}._repeated",
         "all_replicas=all_replicas)",
         "all_replicas=False)",
-        kinds=(FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.RESET),
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "ack-when-deposed",
         f"{_WAITING}.refuse",
         "commit.settle(reason,",
         "commit.settle(None,",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.REJECT,),
+        world={**FAILOVERS, "rhythm": (0.5, 3)},
     ),
     Mutant(
         "ack-with-too-few-in-sync",
         f"{REPLICA}._advance",
         "insync is not None and self.may_commit",
         "insync is not None",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=_ALL_NEEDED,
     ),
     Mutant(
         "ack-by-a-leader-that-woke-up",
         f"{REPLICA}._is_confirmed",
         "self._surely_leading() and",
         "True and",
-        kinds=(FaultKind.PAUSE, FaultKind.ISOLATION, FaultKind.SPLIT),
-        world={**RECORDS, "workloads": ("records", "leader-acks")},
+        kinds=(FaultKind.REJECT,),
+        world=_LONG_REJECTED,
     ),
     Mutant(
         "lease-from-refused-connections",
@@ -83,7 +104,7 @@ MUTANTS: Final = (
         'log.debug("the controller did not answer a heartbeat, retrying: %s", problem)',
         "self._confirm(self._clock.monotonic())",
         kinds=(FaultKind.REJECT,),
-        world={**_REJECTED, "workloads": ("records", "leader-acks")},
+        world=_LONG_REJECTED,
     ),
     Mutant(
         "coordinator-answers-without-a-proof",
@@ -122,67 +143,72 @@ MUTANTS: Final = (
         f"{_PARTITION}._repeated",
         "Appended(duplicate.base_offset,",
         "Appended(self.log.log_end_offset,",
-        kinds=(FaultKind.RESET, FaultKind.KILL),
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "high-watermark-from-own-log-end",
         f"{REPLICA}._advance",
         "insync.committed(self.log.durable_offset)",
         "self.log.log_end_offset",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "high-watermark-without-followers",
         f"{_INSYNC}.committed",
         "for member in members:",
         "for member in ():",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "high-watermark-goes-back",
         f"{REPLICA}._raise_high_watermark",
         "if committed <= self.high_watermark:",
         "if committed == self.high_watermark:",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "isr-shrinks-without-the-controller",
         f"{_INSYNC}.committed",
         "(*members, *(self.pending or ()), *self.joining)",
         "self.pending or members",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "read-of-the-uncommitted",
         "sprawl.handlers.fetch:ConsumerFetch.look_at",
         "else replica.high_watermark",
         "else partition.log.log_end_offset",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "new-leader-believes-all-is-committed",
         f"{REPLICA}.lead",
         "self.high_watermark = max(self.high_watermark, self.log.local_start_offset)",
         "self.high_watermark = self.log.log_end_offset",
-        kinds=(FaultKind.ELECT, FaultKind.SLOW_DISK, FaultKind.KILL),
-        world=FAR_REPLICAS,
+        kinds=(FaultKind.SUCCESSION,),
+        world=SUCCESSIONS,
     ),
     Mutant(
         "no-epoch-check-on-fetch",
         f"{_PARTITION}.check_epoch",
         "if current_leader_epoch < 0 or",
         "if True or",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
-        "deposed-leader-leads-on", f"{REPLICA}.follow", "self.insync = None", "pass", kinds=OF_LEADERS, world=RECORDS
+        "deposed-leader-leads-on",
+        f"{REPLICA}.follow",
+        "self.insync = None",
+        "pass",
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "no-epoch-check-on-what-was-fetched",
@@ -198,16 +224,16 @@ MUTANTS: Final = (
         f"{_FETCHER}._cut",
         "await partition.replica.truncate_to(target)",
         "pass",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "divergence-not-told",
         "sprawl.handlers.fetch:_diverged",
         "if epoch == place.last_fetched_epoch and end_offset >= place.fetch_offset:",
         "if True:",
-        kinds=(FaultKind.ISOLATION, FaultKind.ELECT),
-        world=FAR_REPLICAS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "follower-reports-what-is-not-durable",
@@ -222,42 +248,55 @@ MUTANTS: Final = (
         "sprawl.storage.epochs:LeaderEpochs.assign",
         "if epoch <= self.latest:",
         "if self._entries:",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "isr-joined-too-early",
         f"{_INSYNC}.wanted",
         "state.end_offset >= least",
         "state.end_offset >= 0",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "isr-change-on-stale-knowledge",
         "sprawl.controller.isr_changes:_check_standing",
         "if request.partition_epoch < partition.partition_epoch:",
         "if False:",
+        kinds=(FaultKind.LINK,),
+        world={**FAILOVERS, "rhythm": (0.5, 2), "late_isr_changes": True, "settings": _SHORT_LAG},
     ),
     Mutant(
         "unclean-election",
         "sprawl.controller.leadership:_leader",
         "for candidates in (in_sync, eligible):",
         "for candidates in (in_sync, eligible, members):",
+        kinds=(FaultKind.DOMINO,),
+        world={**FAILOVERS, "nodes": 5, "rhythm": (4, 10)},
     ),
     Mutant(
         "wiped-disk-still-in-sync",
         "sprawl.controller.brokers:register",
         "leadership.disk_lost(image, request.id, rules_of)",
         "[]",
+        kinds=(FaultKind.WIPE,),
+        world=_ALL_NEEDED,
     ),
-    Mutant("leader-epoch-not-raised", f"{_DELTA}.partition_change", "before.leader_epoch + led", "before.leader_epoch"),
+    Mutant(
+        "leader-epoch-not-raised",
+        f"{_DELTA}.partition_change",
+        "before.leader_epoch + led",
+        "before.leader_epoch",
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
+    ),
     Mutant(
         "a-follower-counts-for-one-record-more",
         f"{REPLICA}.fetched_by",
         "broker_epoch, offset, self.log",
         "broker_epoch, offset + 1, self.log",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
 )

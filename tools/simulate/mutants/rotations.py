@@ -24,8 +24,20 @@ MUTANTS: Final = (
     _of_secret(
         "old-secret-stays-connected", f"{_FEATURE}._step", "await node.listeners.end_revoked_sessions()", "pass"
     ),
-    _of_secret("secret-cuts-all-connections", f"{_FEATURE}._renew_sessions", "set(answers.rows())", "set()"),
+    _of_secret(
+        "secret-cuts-all-connections",
+        f"{_FEATURE}._renew_sessions",
+        "set(answers.rows())",
+        "set()",
+        world={"workloads": (), "nodes": 3, "crashes": 0.0},
+    ),
     _of_secret("links-keep-old-secret", f"{_FEATURE}._records", "self.link_secrets().resealed(settings)", "{}"),
     _of_addresses("moved-node-tells-nobody", f"{_SEARCH}.run", "has_moved or is_lasting", "False"),
-    _of_addresses("only-one-address-is-tried", f"{_SEARCH}._find", "len(known) < 2", "True", world={"workloads": ()}),
+    _of_addresses(
+        "only-one-address-is-tried",
+        f"{_SEARCH}._find",
+        "len(known) < 2",
+        "True",
+        world={"workloads": (), "nodes": 5, "way": "absent", "behind": True},
+    ),
 )

@@ -73,7 +73,7 @@ _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     ],
 }
 MUTANTS: Final = tuple(
-    replace(mutant, story="routing", world={"workloads": (), "scenes": [scene.__name__]})
+    replace(mutant, story="routing", world={"workloads": (), "scenes": [scene.__name__], "harsh": True})
     for scene, mutants in _BY_SCENE.items()
     for mutant in mutants
 )

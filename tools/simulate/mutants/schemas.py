@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from tools.simulate.mutants.worlds import OF_LEADERS, SMALL
+from tools.simulate.faults import FaultKind
+from tools.simulate.mutants.worlds import FAILOVERS, OF_LEADERS, SMALL
 from tools.simulate.planting import Mutant
 
 _SCHEMAS: Final = {**SMALL, "workloads": ("records", "schemas")}
@@ -15,8 +16,8 @@ MUTANTS: Final = (
         "sprawl.registry.leader:SchemaLog.write",
         "await self._topic.put(_ONLY, pairs, self._topic.leader_epoch(_ONLY)).wait()",
         "self._topic.put(_ONLY, pairs, self._topic.leader_epoch(_ONLY))",
-        kinds=OF_LEADERS,
-        world=_SCHEMAS,
+        kinds=(FaultKind.SPLIT,),
+        world={**FAILOVERS, "workloads": ("records", "schemas")},
     ),
     Mutant(
         "schema-id-chosen-without-the-last-records",

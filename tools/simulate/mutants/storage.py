@@ -5,16 +5,37 @@ from __future__ import annotations
 from typing import Final
 
 from tools.simulate.faults import FaultKind
-from tools.simulate.mutants.worlds import FAR_REPLICAS, OF_LEADERS, RECORDS, REPLICA, SMALL
+from tools.simulate.mutants.worlds import (
+    FAILOVERS,
+    RECORDS,
+    REPLICA,
+    SUCCESSIONS,
+)
 from tools.simulate.planting import Mutant
 
+_BUSY_LOGS: Final = {
+    **FAILOVERS,
+    "rhythm": (1, 1.5),
+    "nodes_differ": False,
+    "settings": {"log.roll.ms": "1000", "log.retention.ms": "3600000", "log.retention.check.interval.ms": "500"},
+}
+
 MUTANTS: Final = (
+    Mutant(
+        "sound-directory-is-refused-as-a-copy",
+        "sprawl.storage.directory_stamps:DirectoryStamps._store",
+        "self._path, wanted.pack()",
+        "self._path, self._stored.pack()",
+        kinds=(FaultKind.CRASH,),
+        world={**FAILOVERS, "pause": 2.0},
+    ),
     Mutant(
         "records-expire-by-a-wrong-clock",
         "sprawl.runtime.clock:Clock.expiry_ms",
         "return 0 if self._doubts(wall_ms) else wall_ms",
         "return self.wall_ms()",
         kinds=(FaultKind.CLOCK,),
+        world=_BUSY_LOGS,
     ),
     Mutant(
         "dedup-lost-at-leader-change",
@@ -22,21 +43,23 @@ MUTANTS: Final = (
         "self.epoch_start = self.log.log_end_offset",
         "self.epoch_start = self.log.log_end_offset; self.log.producers.clear()",
         kinds=(FaultKind.KILL,),
-        world={**FAR_REPLICAS, "pause": 0.01, "partitions": 4, "seconds": 10.0},
+        world={**FAILOVERS, "latency": 0.03, "pause": 0.01, "eager": False, "rhythm": (1, 3)},
     ),
     Mutant(
         "no-dedup",
         "sprawl.storage.producers:ProducerStates.check",
         "if known is None:",
         "if True:",
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
     ),
     Mutant(
         "no-sync",
         "sprawl.storage.syncing:LogSync._go_on",
         "active.file.sync()",
         "asyncio.sleep(0)",
-        kinds=(FaultKind.BLACKOUT,),
-        world=RECORDS,
+        kinds=(FaultKind.SPLIT,),
+        world=FAILOVERS,
         also=Mutant("", "sprawl.storage.syncing:LogSync._sync_all", "await active.file.sync()", "pass"),
     ),
     Mutant(
@@ -53,15 +76,15 @@ MUTANTS: Final = (
         "work.exception()) is not None:",
         "work.exception()) is not None and not isinstance(error, OSError):",
         kinds=(FaultKind.FAILING_SYNC,),
-        world=FAR_REPLICAS,
+        world=_BUSY_LOGS,
     ),
     Mutant(
         "failed-sync-not-written-again",
         "sprawl.storage.recovery:_Recovery._make_stable",
         "await segment.file.rewrite(begin)",
         "pass",
-        kinds=(FaultKind.BLACKOUT, FaultKind.FAILING_SYNC),
-        world=RECORDS,
+        kinds=(FaultKind.FAILING_SYNC,),
+        world=_BUSY_LOGS,
     ),
     Mutant(
         "epochs-that-wrote-nothing-stay",
@@ -69,22 +92,21 @@ MUTANTS: Final = (
         "while self._entries and self._entries[-1][0] > epoch and self._entries[-1][1] >= start_offset:",
         "while False:",
         kinds=(FaultKind.SUCCESSION,),
-        world=FAR_REPLICAS,
+        world=SUCCESSIONS,
     ),
     Mutant(
         "what-was-cut-stays-in-memory",
         "sprawl.storage.log:Log.end_at",
         "self.tail.truncate(offset)",
         "pass",
-        kinds=OF_LEADERS,
-        world=RECORDS,
+        kinds=(FaultKind.PAUSE,),
+        world=FAILOVERS,
     ),
     Mutant(
         "undeleted-replica-begins-empty",
         "sprawl.storage.manager:LogManager.open",
         "if partition in self._kept.get(topic_id, ()):",
         "if False:",
-        kinds=(FaultKind.KILL,),
-        world={**SMALL, "workloads": ("records", "undeleted"), "diskless": False},
+        world={**FAILOVERS, "workloads": ("records", "undeleted"), "partitions": 1, "faults": ()},
     ),
 )

@@ -9,7 +9,8 @@ from tools.simulate.low_limits import LowLimits
 from tools.simulate.mutants.worlds import OF_COORDINATORS, SMALL
 from tools.simulate.planting import Mutant
 
-_TRANSACTIONS: Final = {**SMALL, "workloads": ("records", "transactions"), "late_markers": False}
+_TRANSACTIONS: Final = {**SMALL, "workloads": ("records", "transactions"), "late_markers": False, "silent": 0.04}
+_SILENT: Final = {**_TRANSACTIONS, "silent": 0.4, "faults": (), "pause": 0.2, "seconds": 60}
 _SLOW_MARKERS: Final = {**_TRANSACTIONS, "latency": 0.01}
 """A decided transaction needs longer for its markers, so that faults strike it before its end."""
 _OFTEN_COMPACTED: Final = {**_TRANSACTIONS, "limits": LowLimits(last_epoch=5, snapshot_bytes=300)}
@@ -76,24 +77,21 @@ MUTANTS: Final = (
         "sprawl.transactions.state_machine:_check_repeated",
         "if commit:",
         "if False:",
-        kinds=OF_COORDINATORS,
-        world=_TRANSACTIONS,
+        world=_SILENT,
     ),
     Mutant(
         "commit-after-a-timeout-acknowledged",
         "sprawl.transactions.state_machine:_check_repeated",
         "if current.status is _COMPLETED[commit]:",
         "if True:",
-        kinds=OF_COORDINATORS,
-        world=_TRANSACTIONS,
+        world=_SILENT,
     ),
     Mutant(
         "old-producer-id-after-its-last-epoch",
         "sprawl.transactions.shard:TransactionShard.end_transaction",
         "return metadata.next_identity",
         "return metadata.identity",
-        kinds=OF_COORDINATORS,
-        world=_TRANSACTIONS,
+        world={**_TRANSACTIONS, "faults": (), "seconds": 10},
     ),
     Mutant(
         "stale-verification-accepted",

@@ -6,8 +6,11 @@ from typing import Final
 
 from tools.simulate.faults import FaultKind
 from tools.simulate.low_limits import LowLimits
+from tools.simulate.planting import Mutant
 
 REPLICA: Final = "sprawl.partitions.replica:Replica"
+NEVER_DESERTED: Final = Mutant("", f"{REPLICA}.is_deserted", "self.insync is not None and", "False and")
+"""Removes the second guard against a leader that is cut off."""
 SMALL: Final = {
     "workloads": ("records", "offsets"),
     "pause": 0.05,
@@ -30,6 +33,19 @@ RECORDS: Final = {
 """A small cluster with only producers and consumers."""
 FAR_REPLICAS: Final = {**RECORDS, "latency": 0.01}
 """Batches are long on their way, so that replicas differ when a fault strikes."""
+QUICK_SETTINGS: Final = {
+    "broker.heartbeat.interval.ms": "400",
+    "broker.session.timeout.ms": "1600",
+    "replica.fetch.wait.max.ms": "500",
+    "replica.lag.time.max.ms": "1000",
+    "sprawl.quorum.voter.grace.ms": "2000",
+    "sprawl.routing": "direct",
+}
+ONE_BY_ONE: Final = {"rhythm": (4, 6), "settings": QUICK_SETTINGS}
+"""Each fault lasts until the others have replaced its node, and the cluster is whole before the next one."""
+FAILOVERS: Final = {**RECORDS, **ONE_BY_ONE, "partitions": 3, "pause": 0.2}
+"""Each node leads a partition."""
+SUCCESSIONS: Final = {**FAR_REPLICAS, **ONE_BY_ONE, "rhythm": (1, 6), "workloads": ("records",)}
 OF_COORDINATORS: Final = (FaultKind.KILL, FaultKind.PAUSE, FaultKind.RESET)
 """Faults that move coordinators and lose their answers, and leave enough time for transactions in between."""
 OF_LEADERS: Final = (FaultKind.ISOLATION, FaultKind.SPLIT, FaultKind.KILL)

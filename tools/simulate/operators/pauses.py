@@ -25,6 +25,7 @@ from sprawl.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
+from sprawl.groups.records import TOPIC as GROUPS_TOPIC
 from sprawl.groups.subscription import assigned_partitions
 from sprawl.operations.seeking import commit_request
 from sprawl_protocol.errors import ApiError, ErrorCode
@@ -97,11 +98,24 @@ class PauseStory(OperatorWorld):
         self.stands_still = True
         await self._order(MOVE_PAUSED, PausedMoveQuery(_GROUP, [MovedOffset(NOTES, 0, (self.moves + 1) * _MOVE)]))
         self.moves += 1
+        if self.happens("failover in a pause", 0.3):
+            await self._restart_coordinator()
         await asyncio.sleep(self.rng.uniform(0, 12))
         self.stands_still = False
         await self._order(RESUME_GROUP, ResumeQuery(_GROUP, ""))
         await self._until_reading()
         self.done["live move"] += 1
+
+    async def _restart_coordinator(self) -> None:
+        async with self.calm:
+            await self.until("a coordinator", lambda: self.image and self._coordinator_id() in self.cluster.members)
+            self.cluster.members[self._coordinator_id()].restart()
+            await asyncio.sleep(2 * _SESSION_MS / 1000)
+        self.done["failover in a pause"] += 1
+
+    def _coordinator_id(self) -> int:
+        topic = self.image.topics.get(GROUPS_TOPIC)
+        return -1 if topic is None else topic.partitions[0].leader
 
     async def abandon_a_move(self) -> None:
         await self._order(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions(seconds=5, move_id="killed")))

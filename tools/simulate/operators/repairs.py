@@ -34,12 +34,15 @@ from tools.simulate.objects import InMemory
 from tools.simulate.operators.applications import INVOICES, LEDGER
 from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld, Step
 from tools.simulate.tier import SETTINGS
+from tools.simulate.workloads import fleeting
 from tools.simulated_runtime import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
 T = TypeVar("T")
-_LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup.interval.ms": "1000"}
+LATE_UPLOADS: Final = {"sprawl.tier.backup.age.ms": "15000", "sprawl.tier.backup.interval.ms": "1000"}
 """Offsets reach the bucket much sooner than records, as with the defaults."""
+NO_TRASH: Final = {"sprawl.tier.trash.ms": "0"}
+"""The trash would hide a wrong deletion until the world has ended."""
 _RECOVERY_CHANGES: Final = 170
 _RESTORE_CHANGES: Final = 350
 """About the number of changes that a repair makes to its disk."""
@@ -57,13 +60,14 @@ class RepairStory(OperatorWorld):
             later += [(lost_machines_return,), (recover_again,)] * 2
         nodes = 4 if first is recover_two else rng.choice([1, 3, 3]) if first is restore_all else 3
         replicas = min(nodes, rng.choice([1, 2, 3, 3, 3]))
+        lacks_trash = self.choices.chance("no_trash", 0.5)
         return OperatorStory(
             (first, *rng.choice(later)),
             nodes=nodes,
             replicas=replicas,
             min_isr=min(replicas, rng.choice([1, 2])),
             fault_pause=rng.choice([3.0, 6.0, 15.0]),
-            settings=_LATE_UPLOADS if first is restore_all else {},
+            settings=(LATE_UPLOADS if first is restore_all else {}) | (NO_TRASH if lacks_trash else {}),
             tiered=tiered,
             diskless=[topic for topic in (INVOICES, LEDGER, "late") if tiered and rng.random() < 0.3],
             second_region=tiered and rng.random() < 0.3,
@@ -78,7 +82,7 @@ async def recover(world: OperatorWorld) -> None:
     """Loses all machines but one, which may have left the cluster some time before."""
     await until_three_voters(world)
     survivor = world.rng.choice(world.members)
-    if world.rng.random() < 0.7:
+    if world.happens("stale survivor", 0.7):
         await _go_on_without(world, survivor)
     await lose_all_but(world, [survivor])
     await resume(world, [survivor], await recover_on(world, survivor))
@@ -99,10 +103,10 @@ async def recover_two(world: OperatorWorld) -> None:
     survivors = [member for member in world.members if member.node_id not in lost]
     world.rng.shuffle(survivors)
     first, second = survivors
-    if world.rng.random() < 0.5:
+    if world.happens("stale survivor", 0.5):
         await _go_on_without(world, first)
     await lose_all_but(world, survivors)
-    if world.rng.random() < 0.5:
+    if world.happens("kept node", 0.5):
         promise = await recover_on(world, first, [second.node_id])
         await _start_unseen(world, survivors, lambda: second.ready or second.is_given_up)
         if second.is_given_up:  # it has newer metadata, and says to recover from it
@@ -170,13 +174,13 @@ async def _go_on_without(world: OperatorWorld, member: SimulatedMember) -> None:
     member.held = True
     if member.ready and world.rng.random() < 0.25:
         await member.stop()
-    if world.rng.random() < 0.35:  # it runs on, and reaches the clients, the bucket, and perhaps one other node
+    if world.happens("survivor runs on", 0.35):  # it reaches the clients, the bucket, and perhaps one other node
         others = [name for name in world.names if name != member.name]
         world.simulation.links.split([member.name], world.rng.sample(others, len(others) - world.rng.randrange(2)))
     else:
         world.take_out(member)
     await asyncio.sleep(world.rng.uniform(1, 16))
-    if world.rng.random() < 0.35 and ValuePlace("late", 0) not in world.places:
+    if world.happens("newer topic", 0.35) and ValuePlace("late", 0) not in world.places:
         with suppress(TimeoutError):
             async with asyncio.timeout(12):
                 await world.create("late", 2)
@@ -332,8 +336,9 @@ async def _restore_on_new_machine(world: OperatorWorld) -> tuple[SimulatedMember
         with suppress(NodeDownError, StoreError):
             await run(world.rng.randrange(_RESTORE_CHANGES))
     report = await run()
-    if report.damages:
-        raise HistoryError(f"the bucket lacks records: {report.damages}")
+    young = (f"all of topic {fleeting.TOPIC},", "all of topic undone-")  # workloads create these until the last moment
+    if damages := [text for text in report.damages if not text.startswith(young)]:
+        raise HistoryError(f"the bucket lacks records: {damages}")
     assert report.new_cluster_id is not None, "it was carried out"
     world.cluster.become(report.new_cluster_id, member.machine.runtime.files.read_bytes(f"{DIRECTORY}/{SECRET_FILE}"))
     world.done["restore"] += 1

@@ -48,8 +48,8 @@ _SETTINGS: Final = {
     "sprawl.tier.orphan.grace.ms": "6000",
 }
 _TABLE_SETTINGS: Final = {"sprawl.table.mode": "key_value", "sprawl.table.target.lag.ms": "4000"}
-_SWEEPS_SECONDS: Final = 34.0
-"""Time from a node's start until all its sweeps have run: twice the grace time, and the wait for the tier's topic."""
+_SWEEPS_SECONDS: Final = 90.0
+"""Time from a node's start until all its sweeps have run. The planted `sweeps-delete-former-objects` tests it."""
 _FAULTS: Final = tuple(
     map(FaultKind, ("kill", "crash", "pause", "reset", "store-gone", "store-cut", "store-bad", "isolation"))
 )
@@ -77,6 +77,8 @@ class OperatorStory:
     fault_pause: float = 12.0
     """Average seconds between two faults."""
     settings: Mapping[str, str] = field(default_factory=dict)
+    twists: Mapping[str, bool] = field(default_factory=dict)
+    """Outcomes of `OperatorWorld.happens` that are not left to chance."""
 
 
 class _Buckets(SimulatedTier):
@@ -154,6 +156,9 @@ class OperatorWorld(Story):
             return {}
         is_diskless = self.story.diskless and self.choices.rng(f"kind of {topic}").random() < 0.3
         return DISKLESS_TOPIC_SETTINGS if is_diskless else TOPIC_SETTINGS
+
+    def happens(self, twist: str, share: float) -> bool:
+        return self.story.twists.get(twist, self.rng.random() < share)
 
     def is_diskless(self, topic: str) -> bool:
         return topic in self.story.diskless or self.stage.is_diskless(topic)

@@ -25,9 +25,9 @@ _OLD_RIGHTS_SECONDS: Final = 5.0
 _HUNG_LEADER_SECONDS: Final = 4.0
 
 
-def _sizes(rng: Random, total: int) -> list[int]:
+def _sizes(stage: PairedStage, rng: Random, total: int) -> list[int]:
     """Returns sizes of records that differ, so that their checksums show the order."""
-    largest, sizes = rng.choice([30_000, 200_000, 1_000_000]), list[int]()
+    largest, sizes = stage.draw(rng, [30_000, 200_000, 1_000_000], worst=1_000_000), list[int]()
     while sum(sizes) < total:
         sizes.append(rng.randint(largest // 2, largest))
     return sizes
@@ -36,10 +36,10 @@ def _sizes(rng: Random, total: int) -> list[int]:
 async def backlog(stage: PairedStage, rng: Random) -> None:
     """Consumers read records that have left the memory, over a slow line or a fast one."""
     partitions = await stage.topic(*[[stage.far]] * 3, [rng.choice([stage.far, stage.controller, stage.entry])])
-    sizes, count = _sizes(rng, 600_000), rng.choice([1, 1, 4, 8])
+    sizes, count = _sizes(stage, rng, 600_000), stage.draw(rng, [1, 1, 4, 8], worst=1)
     await stage.fill(partitions, sizes)
     consumers = [await stage.user(at=stage.far if number == 3 else stage.entry) for number in range(count)]
-    rate = rng.choice([200_000, 500_000, 1e8]) * count
+    rate = stage.draw(rng, [200_000, 500_000, 1e8], worst=200_000) * count
     seconds_of_line = count * len(partitions) * sum(sizes) / rate
     async with stage.bystanders("a backlog"):
         with stage.slow_line(stage.far, rate), stage.timed("a backlog", 0.5):
@@ -71,7 +71,7 @@ async def pausing_consumers(stage: PairedStage, rng: Random) -> None:
 async def bulk_load(stage: PairedStage, rng: Random) -> None:
     """A producer sends megabytes at once over a slow line, first in small batches."""
     partitions = await stage.topic([stage.far])
-    sizes, rate = [100, 200, *_sizes(rng, 1_500_000), 300], rng.choice([200_000, 1_000_000])
+    sizes, rate = [100, 200, *_sizes(stage, rng, 1_500_000), 300], stage.draw(rng, [200_000, 1_000_000], worst=200_000)
     producer, consumer = await stage.user(), await stage.user()
     async with stage.bystanders("a bulk load"):
         with stage.slow_line(stage.far, rate), stage.timed("a bulk load", 0.5):
@@ -82,7 +82,7 @@ async def bulk_load(stage: PairedStage, rng: Random) -> None:
 
 async def slow_readers(stage: PairedStage, rng: Random) -> None:
     """Consumers ask for a backlog again and again, and take no answer off their sockets."""
-    partitions, sizes = await stage.topic(*[[stage.far]] * 3), _sizes(rng, 700_000)
+    partitions, sizes = await stage.topic(*[[stage.far]] * 3), _sizes(stage, rng, 700_000)
     await stage.fill(partitions, sizes)
     readers = [await stage.user() for _ in range(rng.randint(14, 20))]
     frames = frame_request(1, "slow", fetch_request(dict.fromkeys(partitions, 0)), VERSION)
@@ -161,7 +161,7 @@ async def named_brokers(stage: PairedStage, rng: Random) -> None:
 async def lost_leader(stage: PairedStage, rng: Random) -> None:
     """The only replica of one partition dies or hangs. Its clients also use a healthy partition."""
     partitions = _, lost = await stage.topic([stage.controller], [stage.far])
-    producer, consumer, hangs = await stage.user(), await stage.user(), rng.random() < 0.5
+    producer, consumer, hangs = await stage.user(), await stage.user(), rng.random() < 0.5 or stage.is_harsh
     producer_id = (await producer.ask(messages.InitProducerIdRequest(transactional_id=None))).producer_id
 
     async def write(sequence: int) -> int:
@@ -189,7 +189,7 @@ async def revoked_right(stage: PairedStage, rng: Random) -> None:
     async with meanwhile(*(reader.read(partitions, in_session=rng.random() < 0.5) for reader in readers)):
         await asyncio.sleep(1)
         stage.world.links.block(stage.entry.name, stage.controller.name)
-        if rng.random() < 0.3:
+        if rng.random() < 0.3 or stage.is_harsh:
             stage.world.links.block(stage.entry.name, stage.far.name)
             del producers[followed]
         await asyncio.sleep(rng.uniform(0, 3))

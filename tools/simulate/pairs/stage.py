@@ -6,7 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Final
+from random import Random
+from typing import Any, Final, TypeVar
 
 from sprawl.node.services import Services
 from sprawl.runtime.tasks import cancel_all
@@ -17,6 +18,7 @@ from tools.simulate.pairs.users import PASSWORD, PairedUser, TopicPartition
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.fabric import Bottleneck
 
+T = TypeVar("T")
 ANSWER_BYTES: Final = 2 << 20
 REQUEST_BYTES: Final = 2 << 20
 _USERS: Final = ("operator", "sound", "odd", "limited", "revoked")
@@ -71,6 +73,8 @@ class PairedStage:
     entry: SimulatedMember
     """The node whose address clients know."""
     far: SimulatedMember
+    is_harsh = False
+    """True if scenes take the worst of their choices."""
 
     def __init__(
         self, world: Simulation, routing: str, settings_of: Callable[[int], Mapping[str, str]] = lambda _: {}
@@ -89,6 +93,10 @@ class PairedStage:
         )
         self._users: list[PairedUser] = []
         self._topics = 0
+
+    def draw(self, rng: Random, choices: Sequence[T], worst: T) -> T:
+        drawn = rng.choice(choices)
+        return worst if self.is_harsh else drawn
 
     async def start(self) -> None:
         members = list(self.cluster.members.values())

@@ -1,6 +1,7 @@
 """Stories of random faults. Safety is checked all the time. After the last fault, the cluster must become whole.
 
 With the option `only`, just the faults of these numbers strike, and all else stays the same. Shrinking needs that.
+With `rhythm=[LENGTH, PERIOD]`, the `kinds` take turns. The option `settings` adds to those that the seed draws.
 """
 
 from __future__ import annotations
@@ -10,13 +11,14 @@ import logging
 import random
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from sprawl.config.cluster import ReplicaSelector
 from sprawl.runtime.own_past import AGREEMENT_MS
 from sprawl.runtime.tasks import cancel_all
 from sprawl.tiers.segments import PAGES
+from sprawl_protocol.messages import AlterPartitionRequest
 from tools.simulate.clients import (
     CLIENT_TIMEOUT,
 )
@@ -29,8 +31,10 @@ from tools.simulate.faults import (
     FaultKind,
     Nemesis,
     SimulatedFault,
+    in_rhythm,
     schedule,
 )
+from tools.simulate.late_requests import LateRequests
 from tools.simulate.limping import LEAST_SECONDS, RETURN_SECONDS, Limp, LimpingDisks, draw_limps
 from tools.simulate.links import names_of
 from tools.simulate.losses import CLOCKS_DIFFER_MS
@@ -55,6 +59,7 @@ _TIERED: Final = 0.3
 _DISKLESS: Final = 0.3
 _MACHINES: Final = 0.1
 _FIREWALLS: Final = 0.2
+_LATE_ISR_CHANGES: Final = 0.2
 _LIMPING: Final = 0.15
 _ONLY_LIMPS: Final = 0.3
 """Share of the worlds of the story `limping` without other faults."""
@@ -223,9 +228,13 @@ class FaultsStory(Story):
     def build(self) -> ClientStage:
         choices = self.choices
         kinds = choices.option("kinds", None)
-        kinds = None if kinds is None else set(map(FaultKind, kinds))
+        kinds = None if kinds is None else list(map(FaultKind, kinds))
         drawn = _draw_plan(choices.plan.seed, choices.plan.seconds, choices.option("pace", None), kinds, self.name)
-        plan = self.plan = choices.with_options(drawn)
+        if rhythm := choices.option("rhythm", None):
+            drawn = replace(drawn, faults=in_rhythm(choices.rng("rhythm"), drawn.seconds, kinds or (), *rhythm))
+        plan = choices.with_options(drawn)
+        plan = self.plan = replace(plan, settings=drawn.settings | plan.settings)
+        self._has_late_isr_changes = choices.chance("late_isr_changes", _LATE_ISR_CHANGES)
         self.faults = [plan.faults[number] for number in choices.option("only", range(len(plan.faults)))]
         log.info("%s", plan)
         self.limit_seconds += plan.seconds + RETURN_SECONDS
@@ -307,6 +316,10 @@ class FaultsStory(Story):
         if self.plan.layout is not None:
             self.plan.layout.start_the_rest(self._cluster)
         striking = [self.spawn(self._nemesis.run(self.faults)), self.spawn(self._limping.run())]
+        if self._has_late_isr_changes:
+            rng = self.choices.rng("isr changes")
+            late = LateRequests(self._cluster, rng, AlterPartitionRequest, share=0.5, most_seconds=10)
+            striking.append(self.spawn(late.run()))
         await asyncio.sleep(self.plan.seconds)
         await cancel_all(striking)
         self.done["step aside"] += self._limping.steps_aside

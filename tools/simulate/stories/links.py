@@ -7,7 +7,7 @@ found too. The workloads run at the source, and the copy must get the committed 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from itertools import product
@@ -74,7 +74,7 @@ class _TwoClusters(Story):
         self._rng = rng = choices.rng("linked")
         self._low_epochs = choices.chance("low_epochs", 0.5)
         self.limit_seconds += choices.plan.seconds
-        world.links.default.latency = rng.choice((0.0003, 0.003, 0.03))
+        world.links.default.latency = choices.option("latency", rng.choice((0.0003, 0.003, 0.03)))
         pace = ClientPace.drawn(choices.rng("pace"))
         settings = {
             "leader.imbalance.check.interval.seconds": "10",
@@ -86,10 +86,13 @@ class _TwoClusters(Story):
         self.copy = following_cluster(world, self.source, _NODES, settings, settings_of=choices.start_settings)
         set_distance(self.source, self.copy, choices.option("round_trip", rng.choice(_ROUND_TRIPS)))
         self._runtime = world.driver.runtime
-        self._partitions = rng.randint(1, 3)
+        self._partitions = choices.option("partitions", rng.randint(1, 3))
         self._at_source = clients_of(self.source)
         self._at_copy = clients_of(self.copy)
         return ClientStage(self.source, names_of(self.source), pace, choices, loses_kept_logs=True)
+
+    def clusters(self) -> Collection[SimulatedCluster]:
+        return [self.source, self.copy]
 
     def patched(self) -> AbstractContextManager[object]:
         return planted(_NO_MARGIN) if self._low_epochs else nullcontext()
@@ -163,8 +166,9 @@ class MoveStory(_TwoClusters):
         stage = super().build()
         ambush = self.choices.option("ambush", "")
         consumers = self.choices.option("consumers", self._rng.choice(("", *CONSUMERS)))
+        pauses = self.choices.option("pauses", (0.005,) if ambush else (0.05, 0.2))
         self._move = SimulatedMove(
-            self._runtime, self.source, self.copy, self._partitions, self._rng, ambush, consumers
+            self._runtime, self.source, self.copy, self._partitions, self._rng, ambush, consumers, pauses
         )
         return stage
 

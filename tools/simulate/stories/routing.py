@@ -38,6 +38,7 @@ class RoutingStory(Story):
         self.paired = PairedStage(
             self.simulation, self._routing, lambda node_id: choices.start_settings(node_id) | streams_settings(pace)
         )
+        self.paired.is_harsh = choices.option("harsh", False)
         names = NamesWithLogin(names_of(self.paired.cluster), Credentials("SCRAM-SHA-256", "sound", PASSWORD))
         return ClientStage(self.paired.cluster, names, pace, choices, partitions=2)
 

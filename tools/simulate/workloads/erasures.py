@@ -107,6 +107,9 @@ class ErasedKeys(Workload):
             is_back = _value_of(key) in values and offset not in stored and losses.keeps_record(TOPIC, 0, offset, at)
             if is_back and _value_of(key) in (await read_log(self._links, TOPIC)).values():  # or the reader was slow
                 raise HistoryError(f"{TOPIC}: the value of {key!r} has outlived its tombstone")
+        for member in self._stage.cluster.up:
+            if member.machine.clock.in_doubt:  # the node compacts nothing until an operator has set its clock
+                member.machine.jump_clock(-member.machine.clock.wall_error_ms)
         before = self._gone
         await self._run_until(f"the values of an erased key leave {TOPIC}", lambda: self._gone > before)
 

@@ -85,6 +85,9 @@ class SchemaClients(Workload):
             raise HistoryError(f"schema {number} got the ids {self._ids[number]} and {given}")
         if self._schemas.setdefault(given, number) != number:
             raise HistoryError(f"id {given} was given to the schemas {self._schemas[given]} and {number}")
+        status, answer = await self._ask("GET", f"/schemas/ids/{given}")
+        if status != 200:
+            raise HistoryError(f"schema {number} has just got id {given}, which is {answer}")
 
     async def _ask(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> tuple[int, Any]:
         """Asks any node until one answers."""

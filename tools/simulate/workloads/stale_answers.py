@@ -7,7 +7,7 @@ group, the end of a partition, and the epoch of a transactional producer. Raises
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -31,7 +31,8 @@ from tools.simulate.losses import NamedLosses
 from tools.simulate.workload import RECORDS, ClientStage, Workload
 from tools.simulate.workloads.offsets import OffsetCommits
 
-_TRANSACTIONAL_ID: Final = "witness"
+_TRANSACTIONAL_IDS: Final = [f"witness-{number}" for number in range(3)]
+"""One for each partition of the coordinators."""
 _TRANSACTION: Final = 1
 _LATEST: Final = -1
 
@@ -46,7 +47,7 @@ class StaleAnswers(Workload):
         super().__init__(stage)
         self._names = stage.names
         self._offsets = OffsetCommits(stage, "questioned")
-        self._producer = (-1, -1)
+        self._producers = dict.fromkeys(_TRANSACTIONAL_IDS, (-1, -1))
         """Id and epoch that a coordinator has acknowledged last."""
         self.answers = 0
 
@@ -58,8 +59,8 @@ class StaleAnswers(Workload):
         async with asyncio.TaskGroup() as group:
             group.create_task(self._offsets.run())
             for name in self._names:
-                group.create_task(self._raise_epochs(name))
-                group.create_task(self._question(name))
+                for ask in (self._raise_epochs, self._judge_coordinators, self._judge_present_ends):
+                    group.create_task(self._repeat(name, ask))
 
     async def check(self, losses: NamedLosses) -> None:
         await self._offsets.check(losses)
@@ -68,34 +69,34 @@ class StaleAnswers(Workload):
             client = await eventually(f"a connection to {name}", partial(self._links.to, name))
             await self._judge_ends(name, client, ends)
             if not losses:  # a repair ends all producer ids of transactions
-                await self._judge_epoch(name, client)
+                await self._judge_epochs(name, client)
 
-    async def _raise_epochs(self, name: str) -> None:
+    async def _repeat(self, name: str, ask: Callable[[str, KafkaClient], Awaitable[None]]) -> None:
+        """Has its own connection, so that an answer which waits for its proof delays no other question."""
+        links = self._stage.links()
+        while True:
+            with suppress(ClientError):
+                await ask(name, await links.to(name))
+            await asyncio.sleep(self._stage.pace.commits * (0.5 + self._runtime.rng.random()))
+
+    async def _raise_epochs(self, name: str, client: KafkaClient) -> None:
         """Asks one node, so that a new coordinator writes at once, however long the former one takes to refuse."""
-        links = self._stage.links()
-        find = FindCoordinatorRequest(key_type=_TRANSACTION, coordinator_keys=[_TRANSACTIONAL_ID])
-        request = InitProducerIdRequest(transactional_id=_TRANSACTIONAL_ID, transaction_timeout_ms=60_000)
-        while True:
-            with suppress(ClientError):
-                client = await links.to(name)
-                (found,) = (await client.request(find, expect=FindCoordinatorResponse)).coordinators
-                if found.host == name:
-                    answer = await client.request(request, 4, expect=InitProducerIdResponse)
-                    if not answer.error_code:
-                        self._producer = answer.producer_id, answer.producer_epoch
-            await self._rest()
+        find = FindCoordinatorRequest(key_type=_TRANSACTION, coordinator_keys=_TRANSACTIONAL_IDS)
+        for found in (await client.request(find, expect=FindCoordinatorResponse)).coordinators:
+            if found.host == name:
+                request = InitProducerIdRequest(transactional_id=found.key, transaction_timeout_ms=60_000)
+                answer = await client.request(request, 4, expect=InitProducerIdResponse)
+                if not answer.error_code:
+                    self._producers[found.key] = answer.producer_id, answer.producer_epoch
 
-    async def _question(self, name: str) -> None:
-        links = self._stage.links()
-        while True:
-            with suppress(ClientError):
-                client = await links.to(name)
-                for committer in self._offsets.committers:
-                    self.answers += await committer.look(client)
-                ends = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._stage.seen]
-                await self._judge_ends(name, client, ends)
-                await self._judge_epoch(name, client)
-            await self._rest()
+    async def _judge_coordinators(self, name: str, client: KafkaClient) -> None:
+        for committer in self._offsets.committers:
+            self.answers += await committer.look(client)
+        await self._judge_epochs(name, client)
+
+    async def _judge_present_ends(self, name: str, client: KafkaClient) -> None:
+        ends = [max(seen.acknowledged.values(), default=-1) + 1 for seen in self._stage.seen]
+        await self._judge_ends(name, client, ends)
 
     async def _judge_ends(self, name: str, client: KafkaClient, least: Sequence[int]) -> None:
         asked = [ListOffsetsPartition(partition_index=index, timestamp=_LATEST) for index in range(len(least))]
@@ -107,13 +108,11 @@ class StaleAnswers(Workload):
                 partition = f"{RECORDS}-{row.partition_index}"
                 raise HistoryError(f"{name}: {partition} ends at {row.offset}, but {acknowledged} was acknowledged")
 
-    async def _judge_epoch(self, name: str, client: KafkaClient) -> None:
-        producer_id, epoch = self._producer
-        request = DescribeTransactionsRequest(transactional_ids=[_TRANSACTIONAL_ID])
-        (state,) = (await client.request(request, expect=DescribeTransactionsResponse)).transaction_states
-        self.answers += not state.error_code
-        if not state.error_code and state.producer_id == producer_id and state.producer_epoch < epoch:
-            raise HistoryError(f"{name}: a producer has epoch {state.producer_epoch}, but {epoch} was acknowledged")
-
-    async def _rest(self) -> None:
-        await asyncio.sleep(self._stage.pace.commits * (0.5 + self._runtime.rng.random()))
+    async def _judge_epochs(self, name: str, client: KafkaClient) -> None:
+        acknowledged = dict(self._producers)
+        request = DescribeTransactionsRequest(transactional_ids=_TRANSACTIONAL_IDS)
+        for state in (await client.request(request, expect=DescribeTransactionsResponse)).transaction_states:
+            producer_id, epoch = acknowledged[state.transactional_id]
+            self.answers += not state.error_code
+            if not state.error_code and state.producer_id == producer_id and state.producer_epoch < epoch:
+                raise HistoryError(f"{name}: a producer has epoch {state.producer_epoch}, but {epoch} was acknowledged")

@@ -4,24 +4,21 @@ In: the nodes' names. Out: transactions of both protocol versions, some of them 
 `HistoryError` for a torn, lost or repeated one, or for a record or offset that was never committed.
 
 Some producers fall silent until their transaction has timed out. Others end it while a batch is still on its way.
-With `LateMarkers`, markers arrive after their coordinator has given them up, and producers whose epoch stays use
+With `late_markers`, markers arrive after their coordinator has given them up, and producers whose epoch stays use
 sequences again, as librdkafka does.
 """
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
-from random import Random
-from typing import Any, Final
+from typing import Final
 
 from sprawl.transactions import state_machine
-from sprawl.wire.dispatch import Handler, Hangup, RequestContext
-from sprawl_protocol.errors import ApiError, ErrorCode
-from sprawl_protocol.message import Request
+from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import WriteTxnMarkersRequest
+from tools.history.ledger import HistoryError
 from tools.history.transactions import TransactionHistory
-from tools.simulate.cluster import SimulatedCluster
+from tools.simulate.late_requests import LateRequests
 from tools.simulate.losses import Booking, NamedLosses, ValuePlace, WrittenValue
 from tools.simulate.reading import read_numbers
 from tools.simulate.transactions import TransactionError, TransactionWriter, read_committed, stable_offset
@@ -36,7 +33,7 @@ _PATIENCE_MS: Final = 300_000
 """Timeout of the last transactions, which nothing may abort."""
 _ABORTED: Final = 0.3
 _WITH_OFFSET: Final = 0.5
-_SILENT: Final = 0.04
+_SILENT: Final = (0.04, 0.04, 0.4)
 _IN_VAIN: Final = 0.2
 """Share of the transactions."""
 _LONGEST_SILENCE: Final = 3.0
@@ -54,44 +51,8 @@ _FENCED: Final = frozenset(
     {ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.TRANSACTION_ABORTABLE}
 )
 """Errors of a producer whose transaction timed out. It starts again, as Kafka's clients do."""
-_LATE: Final = 0.15
-"""Share of the requests for markers that arrive late."""
-_LATEST_MARKER: Final = 3.0
-"""Seconds."""
 _UNANSWERED: Final = 0.3
 """Share of the aborted transactions whose producer takes its last batch for lost."""
-
-
-class LateMarkers:
-    """Breaks the connection of some requests for markers, and delivers these later, as TCP does after an outage."""
-
-    def __init__(self, cluster: SimulatedCluster, rng: Random) -> None:
-        self._cluster = cluster
-        self._rng = rng
-        self._deliveries: set[asyncio.Task[None]] = set()
-
-    async def run(self) -> None:
-        """Reaches nodes that have restarted, too."""
-        reached: dict[int, int] = {}
-        while True:
-            for member in self._cluster.members.values():
-                if member.node is not None and member.node.ready and reached.get(member.node_id) != member.lives:
-                    reached[member.node_id] = member.lives
-                    member.node.intercept(self._intercept)
-            await asyncio.sleep(1)
-
-    def _intercept(self, context: RequestContext, request: Request, handler: Handler) -> Any:
-        if not isinstance(request, WriteTxnMarkersRequest) or self._rng.random() >= _LATE:
-            return handler(context, request)
-        delivery = asyncio.create_task(self._deliver(context, request, handler))
-        self._deliveries.add(delivery)
-        delivery.add_done_callback(self._deliveries.discard)
-        raise Hangup("the connection breaks")
-
-    async def _deliver(self, context: RequestContext, request: Request, handler: Handler) -> None:
-        await asyncio.sleep(self._rng.random() * _LATEST_MARKER)
-        with suppress(ApiError):  # its sender is gone
-            await handler(context, request)
 
 
 class Transfers(Workload):
@@ -102,7 +63,10 @@ class Transfers(Workload):
         super().__init__(stage)
         self._late_markers = None
         if stage.choices.chance("late_markers", 0.5):
-            self._late_markers = LateMarkers(stage.cluster, stage.choices.rng("markers"))
+            self._late_markers = LateRequests(
+                stage.cluster, stage.choices.rng("markers"), WriteTxnMarkersRequest, share=0.15, most_seconds=3
+            )
+        self._silent = stage.choices.option("silent", stage.choices.rng("silent").choice(_SILENT))
         self._names = stage.names
         self._pause = stage.pace.records
         self._bookings: dict[int, Booking] = {}
@@ -164,7 +128,8 @@ class Transfers(Workload):
                 await producer.start()
                 await self._check_offset(transactional_id)
                 while rng.random() >= _IN_VAIN:
-                    silence = rng.random() * _LONGEST_SILENCE * timeout_ms / 1000 if rng.random() < _SILENT else 0.0
+                    is_silent = rng.random() < self._silent
+                    silence = rng.random() * _LONGEST_SILENCE * timeout_ms / 1000 if is_silent else 0.0
                     await self._transfer(transactional_id, producer, commit=rng.random() >= _ABORTED, silence=silence)
                     await asyncio.sleep(self._pause * (0.5 + rng.random()))
                 await self._give_up(producer)
@@ -192,6 +157,8 @@ class Transfers(Workload):
         if commit:
             self._history.request_commit(number)
         await producer.end(commit=commit)
+        if producer.epoch > state_machine.LAST_EPOCH:
+            raise HistoryError(f"{transactional_id} got epoch {producer.epoch}, in which no transaction can begin")
         if commit:
             self._history.acknowledge_commit(number)
             booking.committed_at = world.now
