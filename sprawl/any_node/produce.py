@@ -175,12 +175,11 @@ class AnyNodeProduce:
     def handle(self, context: RequestContext, request: ProduceRequest) -> Outcome:
         if context.is_from_a_node:
             return self._own(context, request)
-        connection, leader_of = context.connection or context, self._forwarder.leader_of
-        leaders: list[int] = [
-            leader_of(topic.name, topic.topic_id, data.index)
-            for topic in request.topic_data
-            for data in topic.partition_data
-        ]
+        connection = context.connection or context
+        leaders: list[int] = []
+        for topic in request.topic_data:
+            indexes = [data.index for data in topic.partition_data]
+            leaders += self._forwarder.leaders_of(topic.name, topic.topic_id, indexes)
         if connection.routed_batches is None:
             connection.routed_batches = _RoutedProducer()
         producer: _RoutedProducer = connection.routed_batches

@@ -80,11 +80,16 @@ class Forwarder:
     def leader_of(self, name: str, topic_id: UUID, index: int) -> int:
         """Returns the partition's leader, or NOBODY. Returns this node for a missing partition, so that its handler
         reports the error."""
+        return self.leaders_of(name, topic_id, [index])[0]
+
+    def leaders_of(self, name: str, topic_id: UUID, indexes: list[int]) -> list[int]:
+        """Returns `leader_of` several partitions, and looks their topic up once."""
         image = self._metadata.image
         topic = image.topics.get(name) if name else image.topics_by_id.get(topic_id)
-        if topic is None or not 0 <= index < len(topic.partitions):
-            return self.node_id
-        return self.isolation.leader_of(topic, index)
+        if topic is None:
+            return [self.node_id] * len(indexes)
+        count = len(topic.partitions)
+        return [self.isolation.leader_of(topic, index) if 0 <= index < count else self.node_id for index in indexes]
 
     def coordinator_of(self, kind: CoordinatorKind, key: str) -> int:
         """Returns NOBODY while a group or transaction has no coordinator; this node before there are any."""
