@@ -62,6 +62,9 @@ class OnePartition:
             lambda *_: None, cast(Any, self), cast(Any, self), cast(Any, self), cast(Any, hints)
         )
 
+    def leaders_of(self, name, topic_id, indexes):
+        return [self.leader_of(name, topic_id, index) for index in indexes]
+
     def leader_of(self, *_: Any) -> int:
         return self.leader
 
