@@ -178,6 +178,7 @@ class FetchSession:
         before, due, sent_until = self.partitions, self.due, self.sent_until
         named = self.partitions = {} if is_full else before
         self.sent_until = {}
+        added = 0
         for listed in topics:
             key = listed.topic or listed.topic_id.int
             topic = self._topics.get(key)
@@ -188,6 +189,7 @@ class FetchSession:
                 wanted = known.get(place.partition)
                 if wanted is None:
                     wanted = known[place.partition] = Wanted(self, topic, place)
+                    added += 1
                     due[wanted] = False
                 elif not is_full or place != wanted.place:
                     earlier = wanted.place
@@ -209,8 +211,8 @@ class FetchSession:
         for wanted in sent_until:  # the client has not taken these records
             due[wanted] = False
         if is_full:
-            for wanted in before:
-                if wanted not in named:
+            if len(named) - added < len(before):
+                for wanted in before.keys() - named.keys():
                     self._drop(wanted)
             if due:
                 self.due = {wanted: False for wanted in named if wanted in due}
@@ -278,15 +280,18 @@ class FetchSession:
 
     def respond(self, rows: dict[Wanted, PartitionData], version: int, *, is_full: bool) -> FetchResponse:
         """Ends the request with a response that has `rows`. If it `is_full`, it names all other partitions, too."""
-        topics: list[FetchableTopicResponse] = []
+        runs: list[tuple[SessionTopic, list[PartitionData]]] = []
         topic: SessionTopic | None = None
         for wanted in list(self.partitions.keys()) if is_full else list(rows.keys()):
             if wanted.topic is not topic:
                 topic = wanted.topic
                 partitions: list[PartitionData] = []
-                topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
+                runs.append((topic, partitions))
             partitions.append(rows.get(wanted) or wanted.idle_row or wanted.new_idle_row(version))
-            wanted.topic.traffic.fetches += 1
+        topics: list[FetchableTopicResponse] = []
+        for topic, partitions in runs:
+            topic.traffic.fetches += len(partitions)
+            topics.append(FetchableTopicResponse(topic=topic.name, topic_id=topic.id, partitions=partitions))
         self.is_answering = False
         self.resume = None
         if not self.is_kept:

@@ -146,17 +146,17 @@ class _Piece:
         self.room = 0
 
 
-def _count_below(column: vec[i64], value: int) -> int:
+def _count_below(column: vec[i64], value: i64) -> int:
     """Returns how many numbers of an ascending column are below `value`. Begins at the end, where most readers are."""
     high: int = len(column)
     step = 1
-    while step <= high and int(column[high - step]) >= value:
+    while step <= high and column[high - step] >= value:
         high -= step
         step *= 2
     low = max(high - step + 1, 0)
     while low < high:
         middle = (low + high) // 2
-        if int(column[middle]) < value:
+        if column[middle] < value:
             low = middle + 1
         else:
             high = middle

@@ -17,7 +17,7 @@ from sprawl.admin import cli, topic_import
 from sprawl.groups.offsets import CommittedOffset
 from sprawl.groups.records import OffsetRecord, encode
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, REFUSED, ClusterRefusedError
-from sprawl.storage.write_ahead_frames import LapName, Synced, pack_frame
+from sprawl.storage.write_ahead_frames import LapName, LoggedBatches, Synced, pack_frame
 from sprawl.testing import Cluster
 from sprawl_protocol.batches import CONTROL, TRANSACTIONAL, pack_batch
 from sprawl_protocol.compression import Codec
@@ -321,7 +321,7 @@ def test_old_message_formats_are_refused(cluster: Cluster, tmp_path: Path) -> No
 def test_log_of_a_crashed_node_is_not_imported_without_its_newest_records(cluster: Cluster, tmp_path: Path) -> None:
     directory = kafka(tmp_path / "crashed-0", s0=batch(0, "a"))
     (tmp_path / "write-ahead").mkdir()
-    entry = (bytes(20) + bytes.fromhex("0123456789abcdef"), 0, len(batch(0, "a")), batch(1, "b"))
+    entry = LoggedBatches(bytes(20) + bytes.fromhex("0123456789abcdef"), 0, len(batch(0, "a")), batch(1, "b"))
     (tmp_path / "write-ahead" / str(LapName(1, b"saltsalt", 0))).write_bytes(
         pack_frame(b"saltsalt", Synced(0, 0), [entry])
     )
