@@ -40,6 +40,14 @@ def test_the_tables_show_medians_ranges_and_missed_aims():
     assert lines[-1].endswith("a second | 1.60 | 1.00 | 2.00 **misses 1.0** | inf **misses 1.0** | 0.50 | 0.50 |")
 
 
+def test_a_ratio_to_a_kafka_that_compiles_during_the_rounds_is_marked():
+    report = KeyedReport()
+    for rate, percent in ((1000, 1), (2000, 30)):
+        report.add(KeyedLoad(rate), "Kafka", KeyedResult(1, 1, 1, 1, 1, 1, 1, compiling_percent=percent))
+        report.add(KeyedLoad(rate), "Sprawl", KeyedResult(1, 1, 1, 1, 1, 1, 1))
+    assert ["still compiles" in row for row in report.markdown().splitlines()[-2:]] == [False, True]
+
+
 def test_the_chart_has_the_median_and_the_99th_percentile_for_each_rate_that_a_broker_keeps():
     report = KeyedReport()
     for rate, consumed in ((1000, 5), (2000, 9), (4000, math.inf)):

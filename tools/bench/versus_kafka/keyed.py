@@ -167,7 +167,7 @@ class KeyedComparison:
 
     def _warm(self, broker: Contender, loads: Sequence[KeyedLoad]) -> None:
         """Repeats the loads until the broker's compilers rest. That also warms the JVM of the clients."""
-        light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE // load.replicas, pinned=False) for load in loads)
+        light_loads = dict.fromkeys(replace(load, rate=_WARM_RATE, pinned=False) for load in loads)
         compilers = CompilerWatch(broker.server.pids)
         began = time.monotonic()
         with ExitStack() as stack:
@@ -183,10 +183,10 @@ class KeyedComparison:
                 if (part < FINISHED_PART and seconds >= _CLIENTS_WARM_SECONDS) or seconds >= self._options.warm:
                     break
         if broker.name not in _SPRAWLS:
-            outcome = "They rest." if part < FINISHED_PART else "**They do not rest yet: raise `--warm`.**"
+            outcome = "" if part < FINISHED_PART else " **They do not rest yet: raise `--warm`.**"
             self.report.notes.append(
                 f"{broker.name}, cluster of {loads[0].replicas}: after a warm-up of {seconds:.0f} s, "
-                f"the compilers took {part:.1%} of the CPU time. {outcome}"
+                f"the compilers took {part:.1%} of the CPU time.{outcome}"
             )
 
     def _run_case(self, brokers: Sequence[Contender], case: KeyedCase) -> None:

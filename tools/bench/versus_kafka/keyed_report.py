@@ -11,6 +11,7 @@ from itertools import product
 from statistics import median
 from typing import Final
 
+from tools.bench.versus_kafka.jvm import FINISHED_PART
 from tools.chart import Point, log_charts
 from tools.keyed.load import KeyedLoad, KeyedResult
 
@@ -102,7 +103,8 @@ class KeyedReport:
                 if broker != SPRAWL and SPRAWL in brokers:
                     aims = {} if broker == BESIDE else _aims(load)
                     ratios = (_ratio(brokers[SPRAWL], results, name, aims) for name in _COLUMNS)
-                    yield [f"{broker}: {load_title(load)}", *ratios]
+                    compiles = median(_column(results, "compiling_percent")) > 100 * FINISHED_PART
+                    yield [f"{broker}{' **(still compiles)**' if compiles else ''}: {load_title(load)}", *ratios]
 
 
 def _aims(load: KeyedLoad) -> Mapping[str, float]:
