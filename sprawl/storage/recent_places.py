@@ -51,6 +51,8 @@ class RecentPlaces:
         places.append(_Place(offset, position, segment, now_ms))
         if len(places) > 2 * _MOST:
             del places[:_MOST]
+        while now_ms - places[0].noted_ms > _TRUSTED_MS:
+            del places[0]
 
     def clear(self) -> None:
         """Segments were removed, replaced or truncated."""
