@@ -10,6 +10,7 @@ record stays while the group resumes: a new coordinator then repeats the rebalan
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from sprawl.contract.groups import RebalanceMember
@@ -19,6 +20,7 @@ from sprawl.groups.consumer.members import LEAVING_FOR_A_WHILE
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.rebalance import GroupState
 from sprawl.groups.records import StoredPause
+from sprawl.groups.requests import StoredMember
 from sprawl.groups.roster import GroupMember
 from sprawl.groups.shard import AnyGroup
 from sprawl.groups.share.group import ShareGroup
@@ -48,16 +50,28 @@ def why_no_pause(group: AnyGroup) -> str | None:
 
 
 def holders(group: AnyGroup) -> list[RebalanceMember]:
-    """Returns the members that may still read. Names only those that hold up a rebalance, if the others wait."""
+    """Returns the members that may still read or commit, or those that hold up their rebalance."""
     if not isinstance(group, ClassicGroup):
         return [
             RebalanceMember(member_id, details.client_id, details.client_host)
             for member_id, details in group.members.items()
             if _has_partitions(group, member_id)
         ]
-    members = [member for member in group.members if _may_read(group, member)]
-    late = [member for member in members if member.join_ticket is None]
-    return [RebalanceMember(member.member_id, member.client_id, member.client_host) for member in late or members]
+    readers = [member for member in group.members if _may_read(group, member)]
+    members: Sequence[GroupMember | StoredMember] = _not_joined(readers) or readers
+    if not members and (owners := _stored_owners(group)):
+        members = _not_joined(group.members) or owners
+    return [RebalanceMember(member.member_id, member.client_id, member.client_host) for member in members]
+
+
+def _not_joined(members: Iterable[GroupMember]) -> list[GroupMember]:
+    return [member for member in members if member.join_ticket is None]
+
+
+def _stored_owners(group: ClassicGroup) -> list[StoredMember]:
+    """Until the next generation is written, these members may commit: here, or at the next coordinator."""
+    members = () if group.stored is None else group.stored.members
+    return [member for member in members if assigned_partitions(member.assignment)]
 
 
 def _may_read(group: ClassicGroup, member: GroupMember) -> bool:

@@ -69,6 +69,23 @@ async def test_a_move_waits_for_the_members_and_for_open_transactions():
 
 
 @on_virtual_time
+async def test_a_move_waits_for_the_end_of_the_generation_in_which_a_member_had_partitions():
+    async with Pausing() as it:
+        owner = await it.member(ALL)
+        idle, owner = await asyncio.gather(it.join(""), it.join(owner.member_id))
+        await asyncio.gather(it.sync(owner, {owner.member_id: ALL}), it.sync(idle, {}))
+        await it.pause()
+        rejoining = asyncio.create_task(it.member(NO_PARTITIONS, owner))
+        await settle()
+        assert await refusal_of(it.move(3)) is ErrorCode.NON_EMPTY_GROUP
+        assert [holder.member_id for holder in it.pauses.status(GROUP).holders] == [idle.member_id]
+        await it.leave(idle)
+        await rejoining
+        await it.move(3)
+        assert await refusal_of(it.commit(50, owner)) is ErrorCode.ILLEGAL_GENERATION
+
+
+@on_virtual_time
 async def test_no_late_commit_overwrites_a_move_until_the_member_has_partitions_again():
     async def all_are_refused(it):
         for late in (it.commit(50, member), it.commit_in_transaction(50, member), it.commit_in_transaction(50)):
