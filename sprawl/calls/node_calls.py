@@ -68,8 +68,10 @@ class NodeCalls:
         call = self.call_for(name, fields)
         if call is None:
             return EnvelopeResponse(error_code=int(ErrorCode.INVALID_REQUEST))
-        if call.answered_by is CONTROLLER and not self._quorum.leading:
+        if call.answered_by is CONTROLLER and not (self._quorum.leading and self._quorum.has_metadata):
             return EnvelopeResponse(error_code=int(ErrorCode.NOT_CONTROLLER))
+        if call.needs_metadata and not self._quorum.has_metadata:
+            return EnvelopeResponse(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE))
         try:
             query = call.parse_query(fields)
         except msgspec.ValidationError as problem:

@@ -46,6 +46,8 @@ class NodeCall(Generic[Q, A]):
     """Name of the connection. A slow call needs its own, because calls on one connection wait for each other."""
     variant: tuple[str, str | bool] | None = None
     """A field of the query's JSON with its value, which tell apart calls that were released under one name."""
+    needs_metadata: bool = True
+    """False for calls that a starting node answers before it knows the cluster's topics and ACLs."""
 
     @property
     def full_name(self) -> str:

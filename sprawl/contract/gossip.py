@@ -18,5 +18,7 @@ class GossipFinding(Struct):
 
 
 GOSSIP_FINDINGS: Final = NodeCall[NoQuery, list[GossipFinding]]("gossip-findings")
-PEER_ADDRESSES: Final = NodeCall[dict[int, tuple[str, int]], None]("peer-addresses", seconds=2.0, lane="addresses")
+PEER_ADDRESSES: Final = NodeCall[dict[int, tuple[str, int]], None](
+    "peer-addresses", seconds=2.0, lane="addresses", needs_metadata=False
+)
 """Tells a node the addresses that the sender uses for all nodes, and its own."""

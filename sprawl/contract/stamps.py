@@ -46,5 +46,5 @@ class ShownPast(Struct, frozen=True):
     past: DirectoryPast
 
 
-WITNESS: Final = NodeCall[ShownPast, DirectoryStamp | None]("witness")
+WITNESS: Final = NodeCall[ShownPast, DirectoryStamp | None]("witness", needs_metadata=False)
 """Returns the newest stamp that the answering node has of that directory."""

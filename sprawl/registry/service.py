@@ -38,8 +38,9 @@ _MOVED: Final = (
     ErrorCode.NOT_LEADER_OR_FOLLOWER,
     ErrorCode.LEADER_NOT_AVAILABLE,
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+    ErrorCode.BROKER_NOT_AVAILABLE,
 )
-"""Refusals because another node leads. A change that was in doubt is decided again there."""
+"""Refusals because another node leads, or the leader is starting. A change that was in doubt is decided again."""
 _LOOKS: Final = 0.5
 """Seconds between two looks whether the asked node still leads."""
 

@@ -49,7 +49,7 @@ class Network:
         image = SimpleNamespace(brokers={node: SimpleNamespace(id=node, fenced=node == 5) for node in range(1, 6)})
         self.nodes = {}
         for node in (1, 2, 3):
-            quorum: Any = SimpleNamespace(node_id=node, leading=node == 2, image=image)
+            quorum: Any = SimpleNamespace(node_id=node, leading=node == 2, image=image, has_metadata=True)
             self.nodes[node] = NodeCalls(quorum, cast(Any, self), cast(Any, self))
         for node in (1, 2):
             self.nodes[node].serve(GREET, greet)
@@ -105,3 +105,14 @@ async def test_a_refusal_comes_back_in_words(
 def test_a_node_that_starts_is_not_called_too_old() -> None:
     with pytest.raises(ApiError, match="is starting"):
         opened_answer(GREET, EnvelopeResponse(error_code=int(ErrorCode.BROKER_NOT_AVAILABLE)))
+
+
+async def test_a_node_without_metadata_answers_only_the_calls_that_need_none() -> None:
+    network, early = Network(), NodeCall[Word, list[Greeting]]("early", needs_metadata=False)
+    calls, starting = network.nodes[1], network.nodes[2]
+    starting.serve(early, greet)
+    starting._quorum.has_metadata = False
+    assert (await calls.ask(GREET, HELLO, nodes=[1, 2])).silent == [2]
+    with pytest.raises(ApiError, match="is not the controller"):
+        await calls.ask_node(2, DECIDE, HELLO)
+    assert await calls.ask_node(2, early, HELLO) == [Greeting("hello, Node:1")]
