@@ -116,6 +116,8 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
     if plan.bucket is not None:
         taken = sum(part.from_bucket for part in plan.partitions)
         yield f"Bucket: {plan.bucket.store.url} adds {taken} offsets to the logs of this machine"
+        for (group, topic, index), offset in sorted(plan.logs.moved_offsets.items()):
+            yield f"  Group {group!r} goes back to offset {offset} of {topic}-{index}, as in a restore."
     elif plan.obstacles:
         yield "Bucket: not read. Tiered and diskless topics may lack any record that has moved there since that time."
     yield from plan.defaults.report

@@ -101,6 +101,11 @@ def test_world_that_once_failed_is_well(story, seed):
     clean_outcome(WorldPlan(story, seed, workloads=(), options={"nodes_differ": False}))
 
 
+@pytest.mark.long
+def test_plan_of_a_recovery_names_the_groups_that_go_back():
+    clean_outcome(WorldPlan("repair", 9320, 25))
+
+
 @pytest.mark.parametrize("side", ["source", "copy"])
 def test_node_that_stops_as_an_old_copy_fails_its_world(side, monkeypatch):
     async def refuse(story):

@@ -10,6 +10,7 @@ from itertools import pairwise
 from typing import Final
 
 from sprawl.controller.survivors import PartitionFate, SurvivingPartition, Survivors, surviving_partitions
+from sprawl.groups.records import OffsetRecord, encode
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.metadata.image import SCHEMAS_TOPIC, TIER_TOPIC, MetadataImage, TopicIdPartition
 from sprawl.metadata.own_settings import topic_settings
@@ -73,6 +74,8 @@ class RecoveredLogs:
         self.highest_schema_id = 0
         self.unchecked: list[str] = []
         """Tiered partitions whose first leader is on another machine, and may be behind the bucket."""
+        self.moved_offsets: dict[tuple[str, str, int], int] = {}
+        """Offsets that go back from the backup's last commit, by group, topic and partition."""
 
     async def plan(self, nodes: Mapping[int, StoppedNode], survivors: Survivors) -> None:
         """Raises `OSError`, `ApiError`, `StoreError`, `BadSegment`."""
@@ -226,6 +229,7 @@ class RecoveredLogs:
         moment = find_moment(bucket.contents.plan, has_journals=bucket.contents.has_journals)
         moment_ms = None if moment is None else moment.time_ms
         groups = restore_groups(bucket.backup, logs, moment_ms, self._runtime.clock.wall_ms())
+        taken: set[bytes] = set()
         for part in behind:
             _, log = self._best_here(part)
             records = groups.records.get(part.index, [])
@@ -235,6 +239,12 @@ class RecoveredLogs:
                 ]
             if records:
                 self._append(part.ending_at(log.end + len(records), from_bucket=len(records)), records)
+                taken.update(key for key, _ in records)
+        for move in (*groups.drawn_back, *groups.rewound):
+            place = move.group, move.topic, move.partition
+            key, _ = encode(OffsetRecord(*place, None))
+            if key in taken:
+                self.moved_offsets[place] = move.restored
 
     def _may_lack_offsets(self, part: SurvivingPartition, bucket: SurvivingBucket) -> bool:
         """The offsets may be newer than the backup's end of their log, so the metadata counts too."""

@@ -256,11 +256,11 @@ async def recover_on(world: OperatorWorld, member: SimulatedMember, kept: Collec
 
 
 async def _ends_in_bucket(world: OperatorWorld) -> dict[ValuePlace, int]:
-    """Returns the ends that a restore would have. A recovery must reach them."""
+    """Returns the ends that a restore would have. A recovery must reach them, unless they may be a namesake's."""
     if not world.story.tiered:
         return {}
     report = await restore_plan(world)
-    rows = (row for row in report.partitions if row.last_offset is not None)
+    rows = (row for row in report.partitions if row.last_offset is not None and row.topic != fleeting.TOPIC)
     return {ValuePlace(row.topic, row.partition): row.next_offset for row in rows}
 
 
@@ -290,6 +290,7 @@ def _promise_of_recovery(world: OperatorWorld, plan: RecoveryPlan, in_bucket: di
         may_split,
         schemas_until=complete_until("_schemas"),
         commits_until=complete_until("__consumer_offsets"),
+        moved_offsets=plan.logs.moved_offsets,
         may_skip=lambda group: True,
         complete_until=complete_until,
         has_topic=lambda topic: ValuePlace(topic, 0) in parts,
