@@ -145,9 +145,9 @@ class ErasedKeys(Workload):
 
     async def _is_gone(self, key: bytes) -> bool:
         cluster = self._stage.cluster
-        member = self._runtime.rng.choice(list(cluster.members.values()))
-        if not member.ready:
+        if not (ready := [member for member in cluster.members.values() if member.ready]):
             return False
+        member = self._runtime.rng.choice(ready)
         services = member.node.services
         with suppress(ApiError, OSError, NodeDownError):
             async with asyncio.timeout(2 * _SEARCH_SECONDS):

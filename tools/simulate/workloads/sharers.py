@@ -9,12 +9,13 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple
 from uuid import UUID
 
 from sprawl.share.record_states import AcknowledgeType
-from sprawl.wire.client import ClientError
+from sprawl.wire.client import ClientError, TimedOutError
 from sprawl_protocol.errors import ErrorCode
 from sprawl_protocol.messages import (
     DescribeShareGroupOffsetsRequest,
@@ -208,12 +209,12 @@ class SimulatedShareGroup(Workload):
         resource = IncrementalAlterConfigsRequestAlterConfigsResource(
             resource_type=_GROUP_RESOURCE, resource_name=GROUP, configs=configs
         )
+        request = IncrementalAlterConfigsRequest(resources=[resource])
         while configs:
-            client = await self._links.any()
-            request = IncrementalAlterConfigsRequest(resources=[resource])
-            answer = await client.request(request, expect=IncrementalAlterConfigsResponse)
-            if not answer.responses[0].error_code:
-                break
+            with suppress(TimedOutError):  # it may wait behind the topics that other workloads create
+                answer = await (await self._links.any()).request(request, expect=IncrementalAlterConfigsResponse)
+                if not answer.responses[0].error_code:
+                    break
             await asyncio.sleep(_PAUSE)
 
     async def run(self) -> None:
