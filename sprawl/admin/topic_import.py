@@ -191,9 +191,21 @@ class _Import:
         for chunk in chunks(batches(self._source.kafka, self._source.found), at, self._sent):
             await self._send(chunk)
             self._sent(len(chunk))
-        start = self._source.found.start
-        if start > 0:
-            await trim(self._session, self._client.name, self._source.index, start, execute=True)
+        if self._source.found.start > 0:
+            await self._move_start(self._source.found.start)
+
+    async def _move_start(self, start: int) -> None:
+        topic, index = self._client.name, self._source.index
+        try:
+            await trim(self._session, topic, index, start, execute=True)
+        except ClusterRefusedError as refusal:
+            if refusal.code is not ErrorCode.POLICY_VIOLATION:
+                raise
+            raise ClusterRefusedError(
+                f"{topic}-{index} must start at offset {start}, but {refusal.reason}. Give the topic "
+                "cleanup.policy=compact,delete with retention.ms=-1, or lift its protection. "
+                "Then repeat the import, and change the settings back"
+            ) from None
 
     async def _send(self, chunk: bytes) -> None:
         part, client = (self._client.name, self._source.index), self._client

@@ -143,6 +143,18 @@ def test_records_keep_their_offsets_over_gaps_and_a_moved_start(cluster: Cluster
     assert rows(ask(cluster, "--kafka-log-dir", str(where), "--yes"))[0]["state"] == "already there"
 
 
+def test_a_compacted_topic_gets_its_start_by_the_advice(cluster: Cluster, tmp_path: Path) -> None:
+    words = ["--kafka-log-dir", str(kafka(tmp_path / "keyed-0", s100=batch(100, "a"))), "--yes"]
+    refused = ask(cluster, *words, "--set", "cleanup.policy=compact")
+    assert refused.exit_code == REFUSED and "cleanup.policy=compact,delete" in refused.output
+    advice = ["--set", "cleanup.policy=compact,delete", "--set", "retention.ms=-1"]
+    alter = ["config", "alter", "topic", "keyed", *advice, "--bootstrap-server", cluster.bootstrap_servers]
+    altered = CliRunner().invoke(cli.app, alter)
+    assert altered.exit_code == 0, altered.output
+    rows(ask(cluster, *words))
+    assert (ends(cluster, "keyed"), read(cluster, "keyed")) == ((100, 101), [(100, "a")])
+
+
 def test_what_was_aborted_or_left_open_is_not_seen(cluster: Cluster, tmp_path: Path) -> None:
     log = (
         of_producer(0, 5, "kept", "kept too")
