@@ -425,11 +425,20 @@ class Names:
         self._check_directory(directory)
         left: list[_Change] = []
         for change in self._pending:
-            if directory in change.directories:
-                change.apply(self._durable)
-            else:
+            if directory not in change.directories:
                 left.append(change)
+                continue
+            if change.kind is _NameChange.DROP and self._durable.get(change.path) is None:
+                left = self._apply_within(change.path, left)
+            change.apply(self._durable)
         self._pending = left
+
+    def _apply_within(self, removed: str, changes: list[_Change]) -> list[_Change]:
+        """Returns the other changes. Those of a removed directory must not strike the next one of its name."""
+        for change in changes:
+            if _within(change.path, removed):
+                change.apply(self._durable)
+        return [change for change in changes if not _within(change.path, removed)]
 
     def sync_entry(self, path: str) -> None:
         """Make what happened in the directory of `path` durable, as SQLite and RocksDB do for their own files."""

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import errno
 from collections.abc import Callable, Coroutine, Iterator
+from random import Random
 from typing import Any, TypeVar
 
 import pytest
 
 from sprawl.runtime import Runtime
 from tools.simulated_runtime import SimulatedNode, Simulation
+from tools.simulated_runtime.disk import Inode, Names
 
 T = TypeVar("T")
 Scenario = Callable[[Runtime], Coroutine[Any, Any, T]]
@@ -378,3 +380,18 @@ def test_what_a_failed_sync_left_out_is_durable_once_it_is_rewritten_and_synced(
     machine.run(write)
     machine.power_failure()
     assert content(machine) == b"gooddoomed"
+
+
+def test_the_removal_of_a_directory_spares_the_next_one_of_its_name() -> None:
+    names = Names()
+    for directory in ("/old", "/new"):
+        names.make_dirs(directory)
+        names.create(f"{directory}/file", Inode(1))
+        names.sync(directory)
+    names.sync("/")
+    names.remove_tree("/old")
+    names.rename("/new", "/old")
+    names.sync("/")
+    names.sync("/old")
+    names.lose_power(Random(0))
+    assert names.entries("/old") == ["file"]
