@@ -107,6 +107,8 @@ def describe(plan: RecoveryPlan) -> Iterator[str]:
         yield "Warning: committed transactions may be split, from the time of the last record in such a partition."
         yield "  Other partitions keep their part. Before consumers start, compare the topics and group offsets that"
         yield "  your transactions write together, and produce the missing records again."
+        yield "Warning: new records get the offsets of lost ones. Groups and share groups that have passed these"
+        yield "  would skip them: move such groups back with `sprawl-admin group seek`, before producers start."
     yield f"Partitions with a replica that was in sync: {len(plan.with_fate(PartitionFate.COMPLETE))}"
     heard = moment_text(plan.heard_ms) if plan.heard_ms else "an unknown time"
     yield f"  They have all records that were acknowledged with acks=all before {heard}."

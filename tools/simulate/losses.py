@@ -108,6 +108,9 @@ class NamedLosses:
     def may_split(self, booking: Booking) -> bool:
         return any(plan.may_split(booking) for plan in self._plans)
 
+    def may_skip(self, group: str) -> bool:
+        return any(plan.may_skip(group) for plan in self._plans)
+
     def has_topic(self, topic: str) -> bool:
         return all(plan.has_topic(topic) for plan in self._plans)
 

@@ -224,16 +224,20 @@ class SimulatedShareGroup(Workload):
                 group.create_task(member.run())
 
     async def check(self, losses: NamedLosses) -> None:
-        await (self._check_repaired() if losses else self._finish())
+        await (self._check_repaired(losses) if losses else self._finish())
 
-    async def _check_repaired(self) -> None:
-        """The group may have lost its progress. It skips no record that it never had, and no new one."""
+    async def _check_repaired(self, losses: NamedLosses) -> None:
+        """The group may have lost its progress. It skips no record that it never had, and no new one, unless a plan has
+        warned that new records get offsets which it has passed."""
         await self._configure({**self._settings, "share.auto.offset.reset": "earliest"})
         earlier = set(self._seen.judge.deliveries)
         owed: set[Place] = set()
         for index in range(self._stage.partitions):
             new = await write_one(self._stage, RECORDS, index)
-            first = min((place.offset for place in earlier if place.partition == index), default=new)
+            passed = [place.offset for place in earlier if place.partition == index]
+            while losses.may_skip(GROUP) and new <= max(passed, default=-1):
+                new = await write_one(self._stage, RECORDS, index)
+            first = min(passed, default=new)
             stored = {Place(index, offset) for offset in await read_log(self._links, RECORDS, index) if offset >= first}
             owed |= (stored - earlier) | {Place(index, new)}
         self._begin_history()
