@@ -6,7 +6,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from math import inf
 from pathlib import Path
+from unittest.mock import patch
 
 from sprawl.alerts.catalog import NodeConditions
 from sprawl.collectors.process import ProcessMetrics
@@ -118,7 +120,8 @@ async def watched(directory: Path, **settings: str) -> AsyncIterator[Watched]:
         built.append((services, routes, listeners))
 
     node.on_built(when_built)
-    await node.start()
+    with patch("sprawl.storage.manager._FIRST_RETENTION_SECONDS", inf):  # tests write records of the year 1970
+        await node.start()
     client = KafkaClient(runtime)
     try:
         await client.connect("127.0.0.1", node.addresses[0][2])
