@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from enum import Enum, auto
@@ -44,6 +45,8 @@ _LIVES: Final = 14
 _LAP_BYTES: Final = 24_000
 _LARGE_RUN: Final = 3_000
 _AMPLE: Final = 1 << 40
+_FAULT_WEIGHTS: Final = (6, 2, 1, 1)
+"""Of lives without a fault, with a disk that fills slowly, or at once, and with a sync that fails."""
 _SETTINGS: Final = StorageSettings(
     memory_bytes=40_000,
     disk_reserve_bytes=0,
@@ -280,8 +283,9 @@ class _LogUser:
 
 
 class _LogWorld:
-    def __init__(self, node: SimulatedNode, seed: int) -> None:
+    def __init__(self, node: SimulatedNode, seed: int, fault_weights: Sequence[int]) -> None:
         self._node = node
+        self._fault_weights = fault_weights
         self._rng = Random(seed)
         node.disk.sync_seconds = (0.0003, self._rng.choice((0.004, 0.04)))
         durabilities = [Durability.FSYNC] * self._rng.randint(2, 5) + [Durability.DISK]
@@ -360,7 +364,7 @@ class _LogWorld:
         self._recovered_boot = runtime.boot_id
         self._has_damage = False
         self._has_started = True
-        (fault,) = rng.choices((None, self._fill_slowly, self._fill_at_once, self._fail_sync), (6, 2, 1, 1))
+        (fault,) = rng.choices((None, self._fill_slowly, self._fill_at_once, self._fail_sync), self._fault_weights)
         only_appends = rng.random() < 0.3  # so that laps fill up, and no change of a log syncs it
         await asyncio.gather(*(user.work(steps // 2 if fault else steps, only_appends=only_appends) for user in users))
         if fault is not None and steps:
@@ -399,14 +403,14 @@ class _LogWorld:
         await asyncio.gather(*(user.work(20, only_appends=True) for user in users))
 
 
-def simulate(seed: int) -> Counter[str]:
+def simulate(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> Counter[str]:
     """Returns counts of what happened in the world. Raises `AssertionError` if it breaks an invariant."""
     with (
         patch.object(writing, "LARGE_RUN", _LARGE_RUN),
         patch.object(flusher, "LARGE_RUN", _LARGE_RUN),
         Simulation(seed) as simulation,
     ):
-        world = _LogWorld(simulation.node("broker"), seed)
+        world = _LogWorld(simulation.node("broker"), seed, fault_weights)
         simulation.run(world.run())
         return world.counts
 
@@ -451,14 +455,20 @@ MUTANTS: Final = (
         "self._log.write_pending()",
         "pass",
     ),
-    Mutant("W8: batches are logged until the disk is full", f"{_AHEAD}.is_open", "<= 4 * self._lap_bytes", "< 0"),
+    Mutant(
+        "W8: batches are logged until the disk is full",
+        f"{_AHEAD}.is_open",
+        "<= 4 * self._lap_bytes",
+        "< 0",
+        world={"fault_weights": (0, 1, 0, 0)},
+    ),
 )
 
 
-def problem_of(seed: int) -> str:
+def problem_of(seed: int, fault_weights: Sequence[int] = _FAULT_WEIGHTS) -> str:
     """Returns the invariant that the world breaks; empty if there is none."""
     try:
-        simulate(seed)
+        simulate(seed, fault_weights)
     except AssertionError as problem:
         return str(problem)
     return ""
@@ -467,7 +477,7 @@ def problem_of(seed: int) -> str:
 def first_catch(mutant: Mutant, seeds: range) -> tuple[int, str] | None:
     """Returns the first seed that fails with the planted bug, and its problem."""
     with planted(mutant):
-        return next(((seed, problem) for seed in seeds if (problem := problem_of(seed))), None)
+        return next(((seed, problem) for seed in seeds if (problem := problem_of(seed, **mutant.world))), None)
 
 
 def main(
