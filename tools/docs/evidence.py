@@ -10,7 +10,7 @@ The last results of the trials that take too long for `make test`. [Simulation](
 [chaos tests](inside/chaos.md) describe what they check. A result holds for its commit, not for later ones.
 
 This page is generated. To repeat a trial and store its result, run `python -m tools.trial "NAME" -- COMMAND`.
-The test suites of clients have a summary in place of their last line. Many of Kafka's own request tests do not pass,
+Trials that ran in parts have a summary in place of their last line. Many of Kafka's own request tests do not pass,
 because of [known differences](differences.md#in-answers).
 
 | trial | outcome | last line of its output | commit | day | command |
