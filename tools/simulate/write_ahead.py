@@ -46,7 +46,7 @@ _LAP_BYTES: Final = 24_000
 _LARGE_RUN: Final = 3_000
 _AMPLE: Final = 1 << 40
 _FAULT_WEIGHTS: Final = (6, 2, 1, 1)
-"""Of lives without a fault, with a disk that fills slowly, or at once, and with a sync that fails."""
+"""Each start draws its fault by these weights: none, the disk fills slowly, it fills at once, a sync fails."""
 _SETTINGS: Final = StorageSettings(
     memory_bytes=40_000,
     disk_reserve_bytes=0,
