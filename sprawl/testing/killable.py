@@ -1,4 +1,4 @@
-"""A runtime whose node can be killed: after `die`, nothing that the node does reaches disk or network.
+"""A runtime whose node can be killed: after `die`, nothing that the node does reaches disk, network or log.
 
 Data written before stays, synced or not, as after kill -9, because the machine keeps running. Later operations of the
 node fail with `OSError`. `release` closes what the node left open. Use all of it on the node's event loop.
@@ -10,7 +10,9 @@ import asyncio
 import contextlib
 import ctypes
 import errno
+import logging
 import ssl
+import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -29,6 +31,9 @@ from sprawl.wire.connection import Connection
 
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 
+_of_thread: Final = threading.local()
+"""Has a `life` on the thread of a node."""
+
 
 class Life:
     """Tells whether the node has been killed."""
@@ -38,9 +43,25 @@ class Life:
     def __init__(self) -> None:
         self.over = False
 
+    def begin(self) -> None:
+        """Marks the calling thread as the node's own."""
+        _of_thread.life = self
+
+    def end(self) -> None:
+        """Any thread may call this. Mutes the node, because its last tasks would log their lost files and sockets."""
+        for name, logger in logging.root.manager.loggerDict.copy().items():
+            if name.startswith("sprawl.") and isinstance(logger, logging.Logger):
+                logger.addFilter(_is_not_killed)  # a parent's filter does not apply to its children
+        self.over = True
+
     def check(self) -> None:
         if self.over:
             raise OSError(errno.ESHUTDOWN, "this node was killed")
+
+
+def _is_not_killed(_: logging.LogRecord) -> bool:
+    life: Life | None = getattr(_of_thread, "life", None)
+    return life is None or not life.over
 
 
 class KillableRuntime(RealRuntime):
@@ -66,7 +87,7 @@ class KillableRuntime(RealRuntime):
         return state
 
     def die(self) -> None:
-        self.life.over = True
+        self.life.end()
         self.reachable.cut_all()
 
     def release(self) -> None:

@@ -286,7 +286,7 @@ class _NodeRun:
 
     def end(self, *, kill: bool) -> None:
         if kill:
-            self._runtime.life.over = True  # also kills a paused node
+            self._runtime.life.end()  # also kills a paused node
         self.resume()
         with suppress(RuntimeError):  # the node has ended by itself
             self._loop.call_soon_threadsafe(self._die if kill else self._ending.set)
@@ -378,6 +378,7 @@ class _NodeRun:
     # -- on the node's thread -----------------------------------------------------------------------------------------
 
     def _run(self) -> None:
+        self._runtime.life.begin()
         try:
             with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
                 self._loop.set_exception_handler(self._unless_killed)
@@ -425,8 +426,7 @@ class _NodeRun:
         self._services = services
 
     def _die(self) -> None:
-        """Cancels the tasks after each has begun, so that no handler stays unawaited, and before they notice and log
-        their lost connections."""
+        """Cancels the tasks after each has begun, so that no handler stays unawaited."""
         for task in asyncio.all_tasks(self._loop):
             self._loop.call_soon(task.cancel)
         self._runtime.die()

@@ -128,6 +128,18 @@ def test_stopped_test_cluster_leaves_no_threads_files_or_ports(nodes: int, caplo
             again.bind(("127.0.0.1", port))
 
 
+@pytest.mark.parametrize(("how", "logged"), [("stop", ["last words", "the suite"]), ("kill", ["the suite"])])
+def test_a_killed_node_logs_nothing_more(how, logged, caplog):
+    log = logging.getLogger("sprawl.gossip.gossip")
+    with Cluster() as cluster, caplog.at_level(logging.ERROR):
+        node = cluster.node(1)
+        node.pause()
+        node._current_run._loop.call_soon_threadsafe(log.error, "last words")
+        getattr(node, how)()
+        log.error("the suite")
+    assert [record.message for record in caplog.records if record.levelno >= logging.ERROR] == logged
+
+
 def test_a_cluster_that_is_never_stopped_ends_with_its_process() -> None:
     cluster = Cluster().start()
     directory, process = Path(cluster.node(1).directory), cluster._process
