@@ -18,9 +18,9 @@ from sprawl.reading.reader import RecordReader, resting
 from sprawl.reading.wanted_key import WantedKey
 from sprawl.runtime import Buffer
 from sprawl.schemas.framing import RecordPart
-from sprawl.storage.segment import size_at
+from sprawl.storage.walking import whole_batches
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.records import HEADER_SIZE, Record, check_crc, headers, read_header
+from sprawl_protocol.records import Record, check_crc, headers
 
 _MOST_LISTINGS: Final = 6
 _MOST_GAPS: Final = 20
@@ -80,14 +80,8 @@ class KeyFindings:
 
     async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
         """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""
-        rest = b""
-        async for piece in pieces:
-            data = memoryview(rest + piece)
-            end = await self._reader.run(partial(_end_of_whole_batches, data))
-            await self.search_batches(file, data[:end])
-            rest = bytes(data[end:])
-        if rest:
-            raise ProtocolError("it ends within a batch")
+        async for batches in whole_batches(pieces, self._reader.run):
+            await self.search_batches(file, batches)
 
     async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
         """Raises `ProtocolError`."""
@@ -114,11 +108,3 @@ class KeyFindings:
                 values = (record for record in records if record.value is not None)
                 counts.update(_KeyForm.of(record) for record in values if self._key.is_key_of(record))
         return counts
-
-
-def _end_of_whole_batches(data: memoryview) -> int:
-    """Raises `ProtocolError`."""
-    end = 0
-    while len(data) - end >= HEADER_SIZE and size_at(data, end) <= len(data) - end:
-        end += read_header(data, end).size
-    return end

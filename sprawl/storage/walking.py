@@ -1,18 +1,24 @@
-"""Reads a closed segment from its beginning to its end, verifies every batch, and lets other tasks run in between.
+"""Reads a segment from its beginning to its end, and lets other tasks run in between.
 
-For background work: compaction and the scrubber.
+`batches` reads and verifies a closed segment of a log, for compaction and the scrubber. `whole_batches` takes the bytes
+of a segment from anywhere else, such as the bucket.
 """
 
 from __future__ import annotations
 
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 from typing import Final
 
+from sprawl.runtime import Buffer
+from sprawl.runtime.turns import InThread
 from sprawl.storage.large_batches import cost_of
 from sprawl.storage.log import Log
-from sprawl.storage.segment import Segment
-from sprawl_protocol.records import BatchHeader
+from sprawl.storage.segment import Segment, size_at
+from sprawl_protocol.batches import end_of_whole
+from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.records import HEADER_SIZE, BatchHeader, read_header
 
 _STEP: Final = 32 * 1024
 """Work after which other tasks run, as `cost_of` counts it."""
@@ -53,3 +59,17 @@ async def batches(log: Log, segment: Segment, pace: Pace) -> AsyncIterator[tuple
                 step = 0
                 await sleep(0)
         await pace.keep(len(data))
+
+
+async def whole_batches(pieces: AsyncIterator[Buffer], in_thread: InThread) -> AsyncIterator[memoryview]:
+    """Cuts the pieces anew, so that no batch spans two. Raises `ProtocolError` for bytes that are no whole batch."""
+    rest = b""
+    async for piece in pieces:
+        data = memoryview(rest + piece)
+        end = await in_thread(partial(end_of_whole, data, 0))
+        yield data[:end]
+        if max(HEADER_SIZE, size_at(data, end)) <= len(data) - end:
+            read_header(data, end)  # names the damage, which further pieces cannot mend
+        rest = bytes(data[end:])
+    if rest:
+        raise ProtocolError("the segment ends within a batch")

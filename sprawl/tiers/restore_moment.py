@@ -19,8 +19,9 @@ from sprawl.objects.errors import Corrupt
 from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.runtime import Buffer
+from sprawl.runtime.turns import without_thread
 from sprawl.storage.producers import ProducerStates
-from sprawl.storage.segment import size_at
+from sprawl.storage.walking import whole_batches
 from sprawl.tiers.backup import CLUSTER, NODE, BackedSegment, BackedTopic
 from sprawl.tiers.backup_history import left_out_key, log_key
 from sprawl.tiers.backup_reading import Backup
@@ -30,7 +31,7 @@ from sprawl.tiers.restorable import read_manifest
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan
 from sprawl.tiers.segments import LOG, object_name
 from sprawl_protocol.errors import ProtocolError
-from sprawl_protocol.records import HEADER_SIZE, headers
+from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import read_marker
 
 _CLOCKS_DIFFER_MS: Final = 1000
@@ -188,16 +189,6 @@ async def _read_segment(
         if backed.end_offset <= late.since or not has_markers:
             late.skip_to(backed.end_offset, producers)
             return
-    async for batches in whole_batches(stream(store, object_name(*key, backed.segment) + LOG, crc32c=manifest.crc32c)):
+    pieces = stream(store, object_name(*key, backed.segment) + LOG, crc32c=manifest.crc32c)
+    async for batches in whole_batches(pieces, without_thread):
         late.take(batches, backed.end_offset)
-
-
-async def whole_batches(pieces: AsyncIterator[Buffer]) -> AsyncIterator[bytes]:
-    rest = b""
-    async for piece in pieces:
-        rest, end = rest + bytes(piece), 0
-        view = memoryview(rest)
-        while len(rest) - end >= HEADER_SIZE and HEADER_SIZE <= (size := size_at(view, end)) <= len(rest) - end:
-            end += size
-        yield rest[:end]
-        rest = rest[end:]

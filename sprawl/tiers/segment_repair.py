@@ -26,6 +26,7 @@ from sprawl.runtime import Buffer
 from sprawl.runtime.pauses import pause_after
 from sprawl.storage.reading import LogRead
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
+from sprawl.storage.walking import whole_batches
 from sprawl.tiers.bucket import TierBucket
 from sprawl.tiers.catalog import Catalog, Entry, SegmentState
 from sprawl.tiers.fetching import TierFetching
@@ -33,7 +34,6 @@ from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.segments import LOG, object_name
 from sprawl.tiers.uploads import Uploads
 from sprawl.wire.client import ClientError
-from sprawl_protocol.batches import end_of_whole
 from sprawl_protocol.errors import ApiError, ProtocolError
 from sprawl_protocol.records import headers
 from sprawl_protocol.transaction_markers import read_marker
@@ -148,13 +148,9 @@ class TierSegmentRepair:
     ) -> AbortedBatches:
         """Reads the segment, and on until each of its transactions is decided. Raises as `_from_replicas`."""
         outcomes = TransactionOutcomes(entry.end_offset)
-        left = b""
         async with aclosing(pieces):
-            async for piece in pieces:
-                data = memoryview(left + bytes(piece))
-                whole = end_of_whole(data, 0)
-                await self._fetching.in_thread(partial(outcomes.take, data[:whole]))
-                left = bytes(data[whole:])
+            async for batches in whole_batches(pieces, self._fetching.in_thread):
+                await self._fetching.in_thread(partial(outcomes.take, batches))
         offset = entry.end_offset
         while not outcomes.decided:
             read = await self._read(partition, offset, self._uploads.chunk_bytes)

@@ -14,8 +14,9 @@ from sprawl.objects.store import ObjectStore
 from sprawl.objects.streaming import stream
 from sprawl.runtime import Buffer
 from sprawl.runtime.durations import moment_text
+from sprawl.runtime.turns import without_thread
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
-from sprawl.tiers.restore_moment import whole_batches
+from sprawl.storage.walking import whole_batches
 from sprawl.tiers.segments import LOG
 from sprawl.tiers.trash import TrashNote, read_notes, trashed_names
 from sprawl_protocol.batches import without_producer
@@ -96,6 +97,6 @@ async def _end_of(store: ObjectStore, note: TrashNote) -> int:
 
 
 async def _batches_of(store: ObjectStore, note: TrashNote) -> AsyncIterator[tuple[BatchHeader, memoryview]]:
-    async for batches in whole_batches(stream(store, note.name + LOG, crc32c=note.crc32c)):
+    async for batches in whole_batches(stream(store, note.name + LOG, crc32c=note.crc32c), without_thread):
         for position, header in headers(batches):
-            yield header, memoryview(batches)[position : position + header.size]
+            yield header, batches[position : position + header.size]
