@@ -33,7 +33,7 @@ _TOGETHER = {
 _FIRST = (
     *("cluster/test_rotations.py", "programs/test_pauses.py"),
     *("chaos/test_short_run.py", "cluster/test_failures.py", "cluster/test_upgrade.py", "clients", "java", "streams"),
-    *("console/test_console.py", "tiers/test_second_region.py", "tiers/test_restore_cluster.py", "kafka"),
+    *("console/test_pretended_cluster.py", "tiers/test_second_region.py", "tiers/test_restore_cluster.py", "kafka"),
     *(
         "tiers/test_restore.py",
         "tiers/test_end_to_end.py",
