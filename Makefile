@@ -138,7 +138,7 @@ oldest: $(OLDEST) ## test with the oldest libraries that pyproject.toml allows
 kafka: $(TOOLS) ## download Apache Kafka for comparisons (needs Java and Maven)
 	$(BIN)/python -m tools.bench.kafka_dist --fetch
 
-minio: | $(BIN)/python ## build MinIO, an object store for tests (needs Go; takes minutes, once)
+minio: | $(BIN)/python ## build MinIO for tests, unless it is installed (needs Go; takes minutes, once)
 	$(BIN)/python -m tools.minio
 
 emulators: | $(BIN)/python ## fetch fake-gcs-server and Azurite, for tests of gs:// and az:// (needs Go and npm)

@@ -27,7 +27,6 @@ KEY: Final = base64.b64encode(b"an invented key for Azurite only").decode()
 _FAKE_GCS: Final = "github.com/fsouza/fake-gcs-server@v1.56.1"
 _AZURITE: Final = "azurite@3.35.0"
 """Later versions need Node.js 22."""
-_FETCH_SECONDS: Final = 900
 _START_SECONDS: Final = 120
 
 
@@ -57,12 +56,7 @@ def _fetched(name: str, program: str, command: Sequence[str]) -> Path:
         if shutil.which(command[0]) is None:
             raise NoEmulatorError(f"there is no {command[0]} here to fetch {name} with")
         variables = {**os.environ, "GOBIN": str(folder)}
-        try:
-            done = subprocess.run(
-                command, cwd=folder, env=variables, capture_output=True, text=True, timeout=_FETCH_SECONDS, check=False
-            )
-        except subprocess.TimeoutExpired:
-            raise NoEmulatorError(f"fetching {name} took more than {_FETCH_SECONDS} s") from None
+        done = subprocess.run(command, cwd=folder, env=variables, capture_output=True, text=True, check=False)
         if done.returncode or not (folder / program).exists():
             raise NoEmulatorError(f"fetching {name} failed: {done.stderr.strip()[-300:]}")
     return folder / program

@@ -1,6 +1,4 @@
-"""A real MinIO on loopback: built once with Go, kept in `.cache/`, started in a directory of its own.
-
-In: a directory. Out: its endpoint. Without Go, and without a binary from before, `program` says why there is none.
+"""Runs a real MinIO on loopback, in a directory of its own. Unless MinIO is installed, Go builds it once in `.cache/`.
 
 Needs the standard library only, because `make minio` installs no packages.
 """
@@ -31,17 +29,19 @@ class NoMinioError(Exception):
 
 
 def program() -> Path:
-    """Returns the path of MinIO. Builds it if needed, which takes about three minutes. `MINIO` names another one."""
+    """Returns the path of MinIO. `MINIO` names another one. Raises `NoMinioError`."""
     given = os.environ.get("MINIO")
     if given:
         if not Path(given).exists():
             raise NoMinioError(f"there is no {given}")
         return Path(given)
+    if installed := shutil.which("minio"):
+        return Path(installed)
     binary = CACHE / "minio"
     if binary.exists():
         return binary
     if shutil.which("go") is None:
-        raise NoMinioError("there is no Go here to build MinIO with")
+        raise NoMinioError("MinIO is not installed, and there is no Go here to build it with")
     CACHE.mkdir(parents=True, exist_ok=True)
     with (CACHE / "building").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # several test processes ask for it at the same moment: one builds
@@ -53,10 +53,7 @@ def program() -> Path:
 def _build(binary: Path) -> None:
     environment = {**os.environ, "GOBIN": str(CACHE)}
     command = ["go", "install", "-ldflags=-s -w", PACKAGE]  # data for debuggers would take a fifth of the time
-    try:
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=900, check=False)
-    except subprocess.TimeoutExpired:
-        raise NoMinioError("building MinIO took more than 15 minutes") from None
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode != 0 or not binary.exists():
         lines = done.stderr.strip().splitlines() or ["without a word"]
         raise NoMinioError(f"building MinIO failed: {lines[-1]}")
