@@ -39,7 +39,7 @@ class Routes:
     reachable: Mapping[int, AdvertisedAddress]
     """The reachable brokers with their true ids."""
     shown: Mapping[int, AdvertisedAddress]
-    """The brokers in the answer to the client."""
+    """The brokers in the answer to the client. These are the fenced ones if all are fenced, as in a cluster's stop."""
     representative: int | None
     """Id of the broker that represents all others, with `sprawl.routing=any`."""
 
@@ -80,12 +80,16 @@ class Endpoints:
 
     def routes(self, client: RequestContext) -> Routes:
         """Returns the brokers that the client needs in order to reach partitions and groups."""
-        reachable = self.reachable(client)
+        brokers = self._image().brokers
+        addresses = {id_: at for id_, broker in brokers.items() if (at := self.of(broker, client)) is not None}
+        reachable = {id_: at for id_, at in addresses.items() if not brokers[id_].fenced}
+        # librdkafka forgets each broker that the list lacks. After an empty list, it may never connect again.
+        listed = reachable or addresses
         sees_all = (client.connection or client).sees_all_brokers
-        if client.listener not in self._any_node_listeners or sees_all or not reachable:
-            return Routes(reachable, reachable, None)
-        representative = min(self._image().brokers)
-        shown = {representative: next(iter(reachable.values()))}
+        if client.listener not in self._any_node_listeners or sees_all or not listed:
+            return Routes(reachable, listed, None)
+        representative = min(brokers)
+        shown = {representative: next(iter(listed.values()))}
         return Routes(reachable, shown | reachable if client.software_name == _JAVA else shown, representative)
 
     def only_broker(self, client: RequestContext) -> int | None:
@@ -97,8 +101,3 @@ class Endpoints:
         routes = self.routes(client)
         shown = routes.shown_as(broker)
         return None if shown is None else (shown, routes.shown[shown])
-
-    def reachable(self, client: RequestContext) -> dict[int, AdvertisedAddress]:
-        """Returns the addresses of reachable brokers by id, without fenced ones."""
-        endpoints = {id_: self.of(broker, client) for id_, broker in self._image().brokers.items() if not broker.fenced}
-        return {id_: at for id_, at in endpoints.items() if at is not None}

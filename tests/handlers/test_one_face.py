@@ -105,6 +105,20 @@ def test_it_is_the_same_broker_whether_it_is_fenced_or_not() -> None:
     serve(run, endpoints=endpoints)
 
 
+@pytest.mark.parametrize("is_one_address", [False, True])
+def test_clients_keep_a_broker_when_the_last_one_is_fenced(is_one_address) -> None:
+    async def run(served: Served) -> None:
+        controller, quorum = served.member.controller, served.member.quorum
+        await controller.create_topics([WantedTopic("topic", 1, 1)])
+        last = Heartbeat(1, quorum.image.brokers[1].epoch, quorum.image.offset, wants_to_leave=True)
+        assert (await controller.brokers.heartbeat(last)).fenced
+        answer = await told(served, 12)
+        assert [broker.node_id for broker in answer.brokers] == [1]
+        assert answer.topics[0].partitions[0].leader_id == -1
+
+    serve(run, endpoints=endpoints if is_one_address else None)
+
+
 def test_without_an_advertised_address_clients_are_told_the_one_they_came_through() -> None:
     async def run(served: Served) -> None:
         await join(served, 2)
