@@ -93,7 +93,8 @@ def backup_old(watch: WatchedNode) -> Conditions:
 def backup_at_risk(watch: WatchedNode) -> Conditions:
     """The [trial read of the backup](tiers.md#the-backup-is-read-each-hour) has found missing or damaged objects, or a
     lifecycle rule that will delete some. Remove that rule, and bring objects back from their older versions or from a
-    second region. The alert ends within six minutes. After the loss of `cluster.json`, it stays for a day."""
+    second region. The alert ends within six minutes. After the loss of `cluster.json`, it stays for a day, or until the
+    node restarts. It also fires while the store fails the test of a node's start."""
     backup = None if (tier := watch.services.tiers.service) is None else tier.report
     if backup is not None and backup.problems:
         cause = f"a restore from the bucket is at risk: {'; '.join(backup.problems)}"

@@ -144,7 +144,7 @@ class TierService:
         self.fence = BucketFence(store, quorum, self._stamps, runtime.clock)
         self._rehearsals = RestoreRehearsals(store, runtime, quorum)
         self._refusal = ""
-        """The reason why the bucket is not this cluster's."""
+        """The reason why the store has failed the test of the start, such as the backup of another cluster."""
         self._trash_keeper: TrashKeeper | None = None
         self._cache: ChunkCache | None = None
         self._fetching: TierFetching | None = None
@@ -426,7 +426,7 @@ class TierService:
                 self._refusal = ""
                 return
             except StoreError as problem:
-                self._refusal = str(problem) if isinstance(problem, ForeignBucket) else self._refusal
+                self._refusal = str(problem)
                 log.error("cloud tier: the store is not usable, retrying: %s", problem)
                 pause = _SHORT_PROBE_PAUSE if isinstance(problem, StoreUnavailable) else _PROBE_PAUSE
                 await sleep(pause * (0.5 + self._runtime.rng.random()))

@@ -12,6 +12,7 @@ from sprawl.operations.doctor.checks import diagnose
 from tests.admin.test_doctor import WELL
 from tests.alerts.staged import holding
 from tests.api.asked import asked
+from tools.harness.waiting import eventually
 
 FRESH = NodeBackup(70.0, "orders-0", "", 900.0, ("payments",))
 
@@ -63,3 +64,13 @@ def test_overdue_or_unknown_age_is_an_alert():
     assert all(evidence in alert.cause for evidence in ("30 minutes", "orders-0", "payments"))
     worst = diagnose(replace(WELL, backup=backup_row({1: overdue}, [1], [], [])))[0]
     assert (worst.check, worst.level) == ("backup", Level.WARNING)
+
+
+async def test_doctor_names_a_store_that_fails_the_test_of_the_start(tmp_path):
+    async def risks():
+        return [finding["message"] for finding in await api.get("/v1/doctor") if finding["kind"] == "backup-at-risk"]
+
+    url = (tmp_path / "unmounted/bucket").as_uri()
+    async with asked(tmp_path, remote_log_storage_system_enable="true", sprawl_tier_url=url) as api:
+        (risk,) = await eventually(risks, 60)
+        assert "unmounted" in risk
