@@ -21,7 +21,7 @@ from sprawl.metadata.image import TopicIdPartition
 from sprawl.metadata.recoveries import ClusterRecovery, above_lost_producers, above_lost_schemas, new_recovery_id
 from sprawl.objects.errors import Corrupt
 from sprawl.objects.store import ObjectStore
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, UNHEALTHY, ClusterRefusedError
 from sprawl.operations.restored_groups import RestoredGroups, restore_groups
 from sprawl.registry.state import highest_schema_id
 from sprawl.runtime import Runtime
@@ -29,7 +29,7 @@ from sprawl.runtime.durations import moment_text
 from sprawl.storage.directories import partition_directories
 from sprawl.tiers.backup import ClusterBody, FutureBackup
 from sprawl.tiers.backup_pages import Progress, list_backed
-from sprawl.tiers.backup_reading import Backup, newest_backed_cluster, read_backup
+from sprawl.tiers.backup_reading import Backup, owner_of, read_backup
 from sprawl.tiers.manifest import BadSegment
 from sprawl.tiers.restorable import open_damaged_pages, read_manifest, read_restorable
 from sprawl.tiers.restore import Damage, RestoredPartition, RestorePlan, leave_out
@@ -62,8 +62,8 @@ async def restore(
     """Plans the restore, and may carry it out. Raises `ClusterRefusedError`, `BadBackup`, `StoreError`, `OSError`."""
     _refuse_if_used(runtime, request.data_dir)
     etag = await marker_etag(store)
-    if etag is None and not await newest_backed_cluster(store):
-        raise ClusterRefusedError(f"{store.url} is no cluster's place. Check bucket and prefix", NOT_FOUND)
+    if etag is None:
+        await owner_of(store)  # refuses a place that no cluster uses
     recovery_id, now_ms = new_recovery_id(runtime.token_bytes), runtime.clock.wall_ms()
     backup = _with_unused_ids(await read_backup(store, request.cluster_id), recovery_id)
     metadata = _metadata_of(backup.cluster) + ClusterRecovery(

@@ -18,7 +18,7 @@ from sprawl.objects.errors import (
 )
 from sprawl.objects.opening import open_store_here
 from sprawl.objects.store import ObjectStore
-from sprawl.objects.urls import BadUrl
+from sprawl.objects.urls import BadUrl, DirectoryAt, parse_url, typed_url
 from sprawl.operations.errors import DENIED, NOT_FOUND, REFUSED, UNHEALTHY, UNREACHABLE, USAGE, ClusterRefusedError
 from sprawl.runtime import Runtime
 from sprawl.runtime.real import RealRuntime
@@ -35,11 +35,15 @@ _EXITS: Final = (
 )
 
 
-def in_store(url: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> T:
-    """Exits with a message where that fails."""
+def in_store(place: str, work: Callable[[ObjectStore, Runtime], Awaitable[T]]) -> T:
+    """`place`: a URL or a directory. Exits with a message where that fails."""
+    url = typed_url(place)
 
     async def whole() -> T:
         runtime = RealRuntime()
+        location = parse_url(url)
+        if isinstance(location, DirectoryAt) and not runtime.files.exists(location.path):
+            raise NoCluster(f"{location.path} does not exist, so it has no cluster.json. Check the bucket's path")
         store = await open_store_here(url, runtime)
         try:
             return await work(store, runtime)

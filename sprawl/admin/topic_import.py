@@ -61,6 +61,9 @@ class ImportRequest:
     accept_loss: bool
     skip_existing: bool = False
     """Leave out topics that have records of their own."""
+    needs_all: bool = False
+    """Refuse a topic that has deleted any of the records, as its retention may do between two attempts."""
+    step_after_conflict: str = "import into a new topic (--to), leave it out (--skip-existing), or delete it"
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,10 +138,10 @@ async def _checked(
     missing = [each.index for each in sources if (topic, each.index) not in leaders]
     if missing:
         raise ClusterRefusedError(f"{topic} has {len(leaders)} partitions, and none of number {missing[0]}", CONFLICT)
-    return [(each, await _begun(session, topic, each)) for each in sources]
+    return [(each, await _begun(session, topic, each, request)) for each in sources]
 
 
-async def _begun(session: Session, topic: str, source: Source) -> int:
+async def _begun(session: Session, topic: str, source: Source, request: ImportRequest) -> int:
     """Returns the log end of a partition that is empty or has the beginning of the source.
 
     Raises `ClusterRefusedError`.
@@ -148,11 +151,11 @@ async def _begun(session: Session, topic: str, source: Source) -> int:
     end = (await offsets_at(session, [part], LATEST))[part]
     if end == 0:
         return 0
-    conflict = ClusterRefusedError(
-        f"{topic}-{source.index} has records of its own, from offset {start} to {end}: import into a new topic (--to), "
-        "leave it out (--skip-existing), or delete it",
-        CONFLICT,
-    )
+    name, step = f"{topic}-{source.index}", request.step_after_conflict
+    needed = source.found.start if request.needs_all else source.found.end - 1
+    if source.found.records and start > needed:
+        raise ClusterRefusedError(f"{name} starts at offset {start}, and cannot take earlier records: {step}", CONFLICT)
+    conflict = ClusterRefusedError(f"{name} has records of its own, from offset {start} to {end}: {step}", CONFLICT)
     last = min(end, source.found.end) - 1
     header = None
     for batch in batches(source.kafka, source.found):

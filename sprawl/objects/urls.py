@@ -9,6 +9,7 @@ import os
 import re
 from dataclasses import dataclass
 from importlib import metadata
+from pathlib import Path
 from typing import Final
 from urllib.parse import unquote, urlsplit
 
@@ -69,6 +70,11 @@ class BucketAt:
 
 
 Location = DirectoryAt | BucketAt
+
+
+def typed_url(place: str) -> str:
+    """Returns the URL for an option of a command, which may also name a directory."""
+    return place if "://" in place else Path(place).expanduser().resolve().as_uri()
 
 
 def parse_url(text: str) -> Location:

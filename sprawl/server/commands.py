@@ -25,6 +25,7 @@ from sprawl.config.loading import Loaded, check_file, load, parse_pair
 from sprawl.config.members import members_of
 from sprawl.config.pitfalls import pitfalls
 from sprawl.metadata.features import initial_levels
+from sprawl.objects.urls import typed_url
 from sprawl.runtime.build import IS_COMPILED
 from sprawl.server import health_check
 from sprawl.server.data_directory import (
@@ -185,7 +186,7 @@ def start(
         node_id=_text(node_id),
         seeds=",".join(seeds) if seeds else None,
         secret_file=_text(secret_file),
-        bucket=_bucket_url(bucket) if bucket else None,
+        bucket=typed_url(bucket) if bucket else None,
         follow=follow,
         follow_config=_text(follow_config),
         insecure="true" if insecure else None,
@@ -507,10 +508,6 @@ def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> 
 
     with wrong_usage(ConfigError):
         return load_start(None if file is None else str(file), pairs or (), options)
-
-
-def _bucket_url(place: str) -> str:
-    return place if "://" in place else Path(place).expanduser().resolve().as_uri()
 
 
 def _text(value: object) -> str | None:

@@ -102,15 +102,20 @@ class Backup:
         return stored_ms >= self.topics_ms
 
 
+async def owner_of(store: ObjectStore) -> str:
+    """Returns the id of the cluster that uses the bucket now. Raises `NoCluster`, `StoreError`."""
+    marker = await read_marker(store)
+    cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
+    if not cluster_id:
+        raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
+    return cluster_id
+
+
 async def read_backup(store: ObjectStore, cluster_id: str = "") -> Backup:
     """Reads the backup of `cluster_id`, or of the cluster that uses the bucket now.
 
     Raises `BadBackup`, `NoBackup` among them; `StoreError`."""
-    if not cluster_id:
-        marker = await read_marker(store)
-        cluster_id = await newest_backed_cluster(store) if marker is None else marker.cluster_id
-    if not cluster_id:
-        raise NoCluster(f"{store.url} has no cluster.json, so no cluster uses it. Check bucket and prefix")
+    cluster_id = cluster_id or await owner_of(store)
     names = await _names(store, cluster_id)
     if CLUSTER not in names:
         raise NoBackup(

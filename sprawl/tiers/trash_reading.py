@@ -17,6 +17,7 @@ from sprawl.runtime.durations import moment_text
 from sprawl.runtime.turns import without_thread
 from sprawl.storage.transactions import AbortedBatches, TransactionIndexEntry
 from sprawl.storage.walking import whole_batches
+from sprawl.tiers.backup_reading import owner_of
 from sprawl.tiers.segments import LOG
 from sprawl.tiers.trash import TrashNote, read_notes, trashed_names
 from sprawl_protocol.batches import without_producer
@@ -24,8 +25,10 @@ from sprawl_protocol.records import HEADER_SIZE, BatchHeader, headers
 
 
 async def read_trash(store: ObjectStore) -> list[TrashNote]:
-    """Raises `StoreError`."""
+    """Raises `StoreError`, and `NoCluster`, because a mistyped prefix must not look like an empty trash."""
     notes = await read_notes(store, await trashed_names(store))
+    if not notes:
+        await owner_of(store)
     names = {note.topic_id: note.topic for note in sorted(notes, key=attrgetter("stored_ms")) if note.topic}
     return [with_fields(note, topic=names.get(note.topic_id)) for note in sorted(notes, key=attrgetter("name"))]
 

@@ -302,7 +302,7 @@ def test_a_bucket_without_a_backup_is_refused(place: Place) -> None:
     assert f"no backup of cluster {CLUSTER}" in said
     code, _, said = ask("cluster", "restore", "--from", f"file://{place.path}/x", "--data-dir", f"{place.path}/data")
     assert code == NOT_FOUND
-    assert "is no cluster's place" in said
+    assert "no cluster.json" in said
 
 
 def test_restore_skips_damaged_segments_only_with_accept_loss(place: Place) -> None:
@@ -432,3 +432,16 @@ def test_undelete_brings_records_from_the_trash_of_a_lost_cluster_with_their_off
         for _ in range(2):
             assert "10 records are back" in ask(*undelete, "--yes")[2]
         assert [record.offset for record in cluster.records("orders-undeleted")] == list(range(10, 20))
+        for start in ("15", "20"):
+            trim = ("topic", "trim", "orders-undeleted", "--partition", "0", "--before", start, "--yes")
+            assert ask(*trim, "-b", cluster.bootstrap_servers)[0] == 0
+            code, _, said = ask(*undelete, "--yes")
+            assert (code, f"starts at offset {start}" in said, "--as" in said) == (CONFLICT, True, True)
+
+
+def test_a_mistyped_bucket_is_no_empty_trash(place, tmp_path):
+    assert ask("tier", "trash", "--from", place.url.removeprefix("file://"))[:2] == (0, [])
+    (tmp_path / "empty").mkdir()
+    for name in ("empty", "missing"):
+        assert ask("tier", "trash", "--from", f"{tmp_path}/{name}")[0] == NOT_FOUND
+    assert not (tmp_path / "missing").exists()

@@ -139,7 +139,7 @@ def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
 
 @app.command("restore")
 def cluster_restore(
-    from_: Annotated[str, typer.Option("--from", help="The cluster's bucket: s3://... or file:///...", metavar="URL")],
+    from_: Annotated[str, typer.Option("--from", help="The cluster's bucket: s3://... or a directory.", metavar="URL")],
     data_dir: Annotated[
         str,
         typer.Option("--data-dir", help="The new node's data directory. It must be empty or missing.", metavar="DIR"),
@@ -175,6 +175,7 @@ def cluster_restore(
     from sprawl.admin.cluster_restore import RestoreRequest, restore
     from sprawl.admin.tier_access import in_store
     from sprawl.config.identity import SECRET_FILE
+    from sprawl.objects.urls import typed_url
 
     request = RestoreRequest(
         posixpath.abspath(data_dir),
@@ -193,7 +194,7 @@ def cluster_restore(
         report = in_store(from_, lambda store, runtime: restore(store, runtime, request, progress))
     show(report, output, report.partitions, facts=_restore_facts(report), narrow=_without_time)
     said = (
-        f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={from_}"
+        f"restored; start the node with remote.log.storage.system.enable=true and sprawl.tier.url={typed_url(from_)}"
         if yes
         else "nothing was changed; --yes does it"
     )

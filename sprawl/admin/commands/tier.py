@@ -44,7 +44,9 @@ _KEEPING_ALL: Final = {
     "retention.bytes": "-1",
     "max.message.bytes": str(2**31 - 1),
 }
-_From = Annotated[str, typer.Option("--from", help="URL of the bucket. Default: from the cluster.", metavar="URL")]
+_From = Annotated[
+    str, typer.Option("--from", help="The bucket's URL or directory. Default: from the cluster.", metavar="URL")
+]
 
 
 @app.command("list")
@@ -179,7 +181,15 @@ def tier_undelete(
             typer.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
             return
         count = max(max(note.partitions, note.partition + 1) for note in notes)
-        request = ImportRequest(name, count, replicas=-1, settings=_KEEPING_ALL, accept_loss=False)
+        request = ImportRequest(
+            name,
+            count,
+            replicas=-1,
+            settings=_KEEPING_ALL,
+            accept_loss=False,
+            needs_all=True,
+            step_after_conflict="name a new topic with --as",
+        )
         with TemporaryDirectory(prefix="sprawl-undelete-") as directory:
             with byte_progress("reading", sum(note.size for note in notes)) as update:
                 logs = in_store(
@@ -229,7 +239,7 @@ async def _url(session: Session) -> str:
     if not url:
         raise ClusterRefusedError(
             f"broker {broker} has no {_SETTING}: name the tier with --from (a node's own is the directory `tier` in "
-            "its data directory: --from file:///...)",
+            "its data directory: --from DIRECTORY)",
             NOT_FOUND,
         )
     return url
