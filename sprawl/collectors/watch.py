@@ -30,6 +30,7 @@ from sprawl.config.http_settings import AlertSilence, silenced_until
 from sprawl.contract.alerts import Alert
 from sprawl.contract.diagnosis import THIS_NODE
 from sprawl.gossip.members import GossipMember, State
+from sprawl.groups.health.facts import PartitionLag
 from sprawl.reporting.alerts import ActiveCondition, Alerts, AlertState, AudibleAlerts
 from sprawl.reporting.client_harm import HarmKind
 from sprawl.reporting.disk_filling import DiskFilling
@@ -53,6 +54,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("sprawl.monitoring.watch")  # the released name
 
 LOOK_SECONDS: Final = 10.0
+_SECONDS_BETWEEN_JUDGEMENTS: Final = 1.0
 _MANY_LAGS: Final = 5000
 """Partitions of all groups. A look at so many takes about a quarter of a second."""
 _LAGS_PER_GROUP: Final = 2
@@ -103,6 +105,7 @@ class Watch:
         self._gossip = gossip
         self._installed = False
         self._rests = False
+        self._judging = asyncio.Lock()
         self._tasks: list[asyncio.Task[None]] = []
         self._starting: asyncio.Task[None] | None = None
         registry.gauge("sprawl_starting", "1 until the node serves clients.", lambda: int(self._starting is not None))
@@ -216,6 +219,7 @@ class Watch:
             self._report(self._evaluate(self._rules.of_start))
         if self._installed:
             self._tasks.append(restarting(self._run, "watch"))
+            self._tasks.append(restarting(self._judge_after_pauses, "verdicts after pauses"))
             self._tasks.append(restarting(self.traffic_drops.run, "traffic of topics"))
             self._tasks.append(restarting(self.services.monitoring.traffic_sums.run, "past traffic"))
             if otel is not None:
@@ -261,16 +265,30 @@ class Watch:
         self._rests = is_large and not self._rests
         if self._rests:
             return
-        lags = await self.lag.measure()
-        await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
-        self._unread.wanted_keys = self.health.wanted_keys
-        self.services.diagnosis.verdicts = self.health.verdicts
+        lags = await self._judge_groups()
         self.services.monitoring.history.note_lags(
             self._runtime.clock.wall_ms(),
             ((each.group, each.topic, each.partition, each.records, each.seconds) for each in lags),
             {group: len(partitions) for group, partitions in self.lag.unknown.items()},
             self.lag.resting,
         )
+
+    async def _judge_groups(self) -> Sequence[PartitionLag]:
+        async with self._judging:
+            lags = await self.lag.measure()
+            await self.health.judge([group for group, _ in self.lag.members], lags, self.lag.unknown, self.lag.resting)
+        self._unread.wanted_keys = self.health.wanted_keys
+        self.services.diagnosis.verdicts = self.health.verdicts
+        return lags
+
+    async def _judge_after_pauses(self) -> None:
+        """An operator asks for the verdict right after a pause or a resume, and must not get the former one."""
+        changed = self.services.groups.pauses.changed
+        while True:
+            await changed.wait()
+            changed.clear()
+            await self._judge_groups()
+            await sleep(_SECONDS_BETWEEN_JUDGEMENTS)
 
     def _report(self, changes: Sequence[AlertState]) -> None:
         """Writes the changes to the log, and sends them to the webhook."""

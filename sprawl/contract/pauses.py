@@ -8,6 +8,7 @@ from typing import Annotated, Final
 from msgspec import Struct
 
 from sprawl.contract.calls import NodeCall
+from sprawl.contract.diagnosis import some_names
 from sprawl.contract.fields import INT32, INT64, OnlyPlan, Spec
 from sprawl.contract.groups import OneGroup, RebalanceMember
 
@@ -37,10 +38,23 @@ class PauseStatus(Struct):
     members: int
     holders: Annotated[list[RebalanceMember], "Members that have partitions. In a rebalance, those that hold it up."]
     open_offsets: Annotated[int, "Partitions with an offset in an open transaction."]
+    uncommitted: Annotated[
+        dict[str, list[int]],
+        "Subscribed partitions without a committed offset, by the topics that the user may see. "
+        "Consumers with `auto.offset.reset=latest` skip the records that arrive there during a pause.",
+    ] = {}
 
     @property
     def stands_still(self) -> bool:
         return self.pause is not None and not self.holders and not self.open_offsets
+
+    @property
+    def risk_of_skips(self) -> str:
+        names = some_names([f"{topic}-{index}" for topic, indexes in self.uncommitted.items() for index in indexes])
+        return (
+            f"the group has committed no offset in {names}. "
+            "Consumers with auto.offset.reset=latest may skip the records that arrive there during the pause"
+        )
 
 
 class PauseOptions(Struct, omit_defaults=True):

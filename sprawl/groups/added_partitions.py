@@ -19,7 +19,7 @@ from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.offsets import CommittedOffset, OffsetOrigin
 from sprawl.groups.records import OffsetRecord
 from sprawl.groups.requests import Instant
-from sprawl.groups.shard import Shard
+from sprawl.groups.shard import Shard, topics_of
 from sprawl.groups.subscription import SUBSCRIBING
 from sprawl.metadata.image import MetadataImage, TopicImage
 from sprawl.security.reserved_names import TABLE_GROUP
@@ -135,8 +135,7 @@ class StartPositions:
         if group is None or group_id.startswith((PROGRESS_GROUP, TABLE_GROUP)):
             return False
         if not group.is_empty:
-            subscribed = group.subscribed_topics if isinstance(group, ClassicGroup) else group.state.subscribed_topics()
-            return topic.name in (subscribed or ())
+            return topic.name in topics_of(group)
         offsets = self._shard.offsets(group_id)
         commits = {index: offsets.get(topic.name, index, topic.id) for index in offsets.partitions(topic.name)}
         own = {index for index, commit in commits.items() if commit and commit.origin is not OffsetOrigin.LINK}

@@ -217,6 +217,25 @@ class ConsumerLag:
         )
         return [((topics[topic_id].name, index), state) for (topic_id, index), state in sorted(states.items())]
 
+    async def uncommitted(self, group_id: str) -> list[PartitionKey]:
+        """Returns the partitions in which running members have a position that is not stored. Raises `ApiError`."""
+        group = self._coordinator.listing_of(group_id)
+        if group is None or not group.members or group.group_type == ShareGroup.group_type:
+            return []
+        offsets = await self._coordinator.offsets(group_id, stable=False)
+        return [key async for key in in_turns(self._without_commit(group, offsets))]
+
+    async def ends_of_empty(self, keys: Collection[PartitionKey]) -> dict[TopicIdPartition, int]:
+        """Returns the ends of the partitions that have no records. Omits those whose leader did not answer."""
+        topics = self._cluster.image.topics
+        starts = await self._offsets(keys, EARLIEST)
+        ends = await self.ends(starts)
+        return {
+            (topics[name].id, index): end
+            for (name, index), end in ends.items()
+            if name in topics and end == starts[name, index]
+        }
+
     def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
         """Returns the partitions that the group reads or will read, but has committed nothing for.
 

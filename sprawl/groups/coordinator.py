@@ -31,7 +31,7 @@ from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartit
 from sprawl.groups.requests import JoinAnswer, JoinRequest, LeaveAnswer, Leaving, Left, SyncAnswer, SyncRequest
 from sprawl.groups.saved_offsets import SavedPlace
 from sprawl.groups.settings import GroupSettings
-from sprawl.groups.shard import AnyGroup
+from sprawl.groups.shard import AnyGroup, topics_of
 from sprawl.groups.share.group import ShareGroup
 from sprawl.groups.share.members import ShareHeartbeat, ShareHeartbeatAnswer
 from sprawl.groups.streams.group import StreamsGroup
@@ -302,12 +302,7 @@ class GroupCoordinator:
     def subscribed_topics(self, group_id: str) -> frozenset[str]:
         """Returns the topics that the members of a group subscribe to; none if they do not tell. Raises `ApiError`."""
         group = self._led.shard_of(group_id).groups.get(group_id)
-        if group is None:
-            return frozenset()
-        if isinstance(group, ClassicGroup):
-            return group.subscribed_topics or frozenset()
-        topics: frozenset[str] = group.state.subscribed_topics()
-        return topics
+        return frozenset() if group is None else topics_of(group)
 
     def listing_of(self, group_id: str) -> GroupListing | None:
         """Returns None if the group does not exist. Raises `ApiError`."""

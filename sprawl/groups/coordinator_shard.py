@@ -129,22 +129,25 @@ class GroupCoordinatorShard:
         self._in_line: set[str] = set()
         """Groups whose offsets were found in line with the deleted topics at the notes' version `_in_line_at`."""
         self._in_line_at = -1
+        self.pauses: Final = GroupPauseShell(
+            runtime.clock,
+            self._shard,
+            image,
+            settings.offsets_retention_ms,
+            self._write_found,
+            lambda group_id, reason: self.rebalance(group_id, None, reason),
+        )
         migration = GroupMigration(settings.migration_policy, settings.consumers.max_size, settings.limits.max_size)
         self.consumers: Final = ConsumerGroupShell(
             runtime, self._shard, journal, image, self.give_way, self.succeed, migration
         )
         """Serves the groups of the consumer protocol (KIP-848)."""
-        self.shares: Final = ShareGroupShell(runtime, self._shard, journal, image, self.give_way, share_states)
+        self.shares: Final = ShareGroupShell(
+            runtime, self._shard, journal, image, self.give_way, share_states, self.pauses.is_created_in_pause
+        )
         """Serves the share groups (KIP-932)."""
         self.streams: Final = StreamsGroupShell(runtime, self._shard, journal, image, self.give_way)
         """Serves the streams groups (KIP-1071)."""
-        self.pauses: Final = GroupPauseShell(
-            runtime.clock,
-            self._shard,
-            settings.offsets_retention_ms,
-            self._write_found,
-            lambda group_id, reason: self.rebalance(group_id, None, reason),
-        )
         self._ended = False
         self._tickets: dict[Ticket, tuple[ClassicGroup, asyncio.Future[Answer]]] = {}
         self._last_ticket = 0

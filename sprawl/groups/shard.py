@@ -62,6 +62,12 @@ EPOCH_RECORDS: Final = (GroupEpochRecord, ShareEpochRecord, StreamsEpochRecord)
 """Each group of a newer protocol begins and ends with one."""
 
 
+def topics_of(group: AnyGroup) -> frozenset[str]:
+    """Returns the topics that the members subscribe to; none if they do not tell."""
+    topics = group.subscribed_topics if isinstance(group, ClassicGroup) else group.state.subscribed_topics()
+    return topics or frozenset()
+
+
 class Shard:
     def __init__(self, settings: GroupSettings) -> None:
         self.groups: dict[str, AnyGroup] = {}

@@ -54,9 +54,11 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         image: Callable[[], MetadataImage],
         give_way: Callable[[str], None],
         states: ShareCoordinators,
+        is_created_in_pause: Callable[[str, UUID], bool],
     ) -> None:
         super().__init__(runtime, shard, journal, image, give_way)
         self._states = states
+        self._is_created_in_pause = is_created_in_pause
         self._initializing = GroupTasks("states of its share partitions")
 
     def end(self) -> None:
@@ -88,7 +90,10 @@ class ShareGroupShell(HeartbeatGroups[ShareGroup]):
         running = self._initializing.running(group_id)
         if group is None or running is not None:
             return running
-        wanted = group.wanted_states(self._now(), self._image())
+        wanted = {
+            (topic_id, index): 0 if self._is_created_in_pause(group_id, topic_id) else offset
+            for (topic_id, index), offset in group.wanted_states(self._now(), self._image()).items()
+        }
         return self._initializing.begin(group_id, self._ask_for_states(group_id, wanted)) if wanted else None
 
     async def _ask_for_states(self, group_id: str, wanted: Mapping[TopicIdPartition, int]) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
-from typing import TypeVar
+from typing import Final, TypeVar
 from uuid import UUID
 
 from sprawl.contract.diagnosis import some_names
@@ -23,6 +24,7 @@ from sprawl.contract.pauses import (
 )
 from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.events.event_log import OFFSETS_MOVED
+from sprawl.groups.consumer_lag import ConsumerLag
 from sprawl.groups.coordinator_shard import GroupCoordinatorShard
 from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
 from sprawl.groups.saved_offsets import NO_OFFSET
@@ -32,7 +34,7 @@ from sprawl.node.feature import NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
-from sprawl.security.access import Operation, Requester, check_access, group, topic
+from sprawl.security.access import Operation, Requester, check_access, group, may_see_topic, topic
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 Q = TypeVar("Q", bound=OneGroup)
@@ -44,11 +46,15 @@ class GroupPauseCalls:
         node: NodeParts,
         metadata: MetadataFeature,
         groups: LedPartitions[GroupCoordinatorShard],
+        lag: ConsumerLag,
         reload_shares: Callable[[str], None],
     ) -> None:
+        self.changed: Final = asyncio.Event()
+        """Set when an operator has paused or resumed a group."""
         self._node = node
         self._metadata = metadata
         self._groups = groups
+        self._lag = lag
         self._reload_shares = reload_shares
 
     def serve(self) -> None:
@@ -65,6 +71,9 @@ class GroupPauseCalls:
         """A replaced coordinator would find no pause to end, and report success."""
         proofs = self._groups.proofs([query.group])
         status = await answer(requester, query)
+        for name, index in await self._lag.uncommitted(query.group):
+            if may_see_topic(self._metadata.authorizer, requester, name):
+                status.uncommitted.setdefault(name, []).append(index)
         for proof in proofs:
             await proof.wait()
         return status
@@ -81,15 +90,19 @@ class GroupPauseCalls:
         self._check(requester, query, Operation.ALTER_CONFIGS)
         require(self._node.image(), Capability.GROUP_PAUSES)
         pauses, options = self._groups.shard_of(query.group).pauses, query.options
+        positions = {} if options.plan else await self._lag.ends_of_empty(await self._lag.uncommitted(query.group))
         if await pauses.pause(query.group, str(requester.principal), options):
+            self.changed.set()
             length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
             self._note("group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}")
+        await pauses.keep_positions(query.group, positions)
         return pauses.status(query.group)
 
     async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:
         self._check(requester, query, Operation.ALTER_CONFIGS)
         pauses = self._groups.shard_of(query.group).pauses
         if await pauses.resume(query.group, query.move_id):
+            self.changed.set()
             self._note("group-resumed", requester, query, "resumed it")
         return pauses.status(query.group)
 

@@ -91,7 +91,10 @@ class GroupsFeature(NodeFeature):
         metadata.calls.serve(REBALANCES, self._rebalances)
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
-        GroupPauseCalls(node, metadata, self.service.topic.led, shares.partitions.reload).serve()
+        self.pauses = GroupPauseCalls(
+            node, metadata, self.service.topic.led, self.consumer_lag, shares.partitions.reload
+        )
+        self.pauses.serve()
 
     async def _commit_times(self, requester: Requester, query: OneGroup) -> list[CommitTime]:
         check_access(self._metadata.authorizer, requester, Operation.DESCRIBE, group(query.group))

@@ -267,7 +267,7 @@ async def _verdicts_on(cluster: ClusterQueries, name: str) -> tuple[list[Verdict
         return [], str(problem)
     if verdicts is None:
         return [], "no broker of release 0.3.0 or later serves HTTP to this machine"
-    return verdicts, "" if verdicts else "the coordinator has not seen the group read a topic yet"
+    return verdicts, "" if verdicts else "the coordinator has not seen the group read a topic that you may describe"
 
 
 async def _places(

@@ -34,13 +34,20 @@ from sprawl.contract.groups import (
     SkippedRecord,
 )
 from sprawl.contract.partitions import NamedPartition
-from sprawl.contract.pauses import PauseOptions, PauseStatus
+from sprawl.contract.pauses import LONGEST_PAUSE_SECONDS, PauseOptions, PauseStatus
 from sprawl.operations.cures import until_moving
 from sprawl.operations.errors import USAGE
 from sprawl.operations.groups import delete_groups, describe_group, list_members, list_share_groups
 from sprawl.operations.listings import list_groups
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
-from sprawl.operations.pausing import LIVE_EFFECT, LIVE_SECONDS, RELEASE_SECONDS, GroupControl, must_stand_still
+from sprawl.operations.pausing import (
+    LIVE_EFFECT,
+    LIVE_SECONDS,
+    RELEASE_SECONDS,
+    GroupControl,
+    must_stand_still,
+    warning_of_skips,
+)
 from sprawl.operations.seeking import Aim, forget_topics, seek_to, undo_seek
 from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 
@@ -235,6 +242,8 @@ class Commands:
             options = PauseOptions(None if length is None else typed_seconds(length), reason)
         except ValueError as problem:
             fail(f"--for: {problem}.", USAGE)
+        if (options.seconds or 0) > LONGEST_PAUSE_SECONDS:
+            fail("--for: a pause with an end lasts at most 365d. Without --for, it lasts until a resume.", USAGE)
 
         async def work(session: Session) -> PauseStatus:
             status = await GroupControl.over_http(session, group).pause(options, wait)
@@ -246,6 +255,8 @@ class Commands:
         if not status.members:
             members = "it has no members now; consumers that call assign() are not paused"
         typer.echo(visible(f"{group} is {status.pause}; {members}"))
+        if warning := warning_of_skips(status):
+            typer.echo(f"warning: {visible(warning)}", err=True)
 
     def resume(self, where: NodeTarget, group: Group) -> None:
         """Give the members of a paused group their partitions again.

@@ -313,11 +313,13 @@ function Pause({ group, close, changed }) {
   <//>`;
 }
 
-function Paused({ status: { pause, holders } }) {
+function Paused({ status: { pause, holders, uncommitted = {} } }) {
+  const unkept = Object.entries(uncommitted).map(([topic, indexes]) => `${topic}:${indexes.join(",")}`).join(" ");
   const clients = holders.map((member) => `${member.client_id}@${member.host.replace(/^\//, "")}`).join(", ");
   return html`<p role="status">
     <${Badge} tone="warn">paused<//> by ${visible(pause.user)} until ${pause.until ? time(pause.until) : "a resume"}${pause.reason && ` (${visible(pause.reason)})`}.${" "}
     ${holders.length ? `Still with partitions: ${visible(clients)}.` : "No member has partitions."}
+    ${unkept && ` Without a committed offset: ${visible(unkept)}. Consumers with auto.offset.reset=latest skip new records there, unless you reset these offsets to the time of the pause.`}
   </p>`;
 }
 

@@ -120,6 +120,6 @@ export function Verdicts({ id }) {
           <ul class="findings">${live.data.toSorted(byGravity).map((verdict) => html`<${Verdict} key=${verdict.topic} verdict=${verdict} choose=${setCure} />`)}</ul>
           <p class="below"><a href="#/help/verdicts">What the verdicts mean</a></p>
         <//>`
-      : html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic yet.")}</p>`}
+      : html`<p class="muted">No verdict: ${visible(live.error?.message ?? "the coordinator has not seen the group read a topic that you may describe.")}</p>`}
     ${cure && html`<${CureDialog} id=${id} cure=${cure} close=${() => setCure(null)} />`}`;
 }
