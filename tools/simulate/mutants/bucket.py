@@ -47,9 +47,9 @@ MUTANTS: Final = (
     _bug(
         "restore-needs-the-marker",
         "expire_marker",
-        "sprawl.admin.cluster_restore:restore",
-        " and not await newest_backed_cluster(store)",
-        "",
+        "sprawl.tiers.backup_reading:owner_of",
+        "await newest_backed_cluster(store)",
+        "''",
     ),
     _bug(
         "any-node-may-join",
