@@ -40,7 +40,6 @@ _MINIO: Final = "MinIO"
 _BEHIND_THE_END: Final = frozenset({"InvalidRange", "416"})
 _CONTINUED: Final = "?"
 """Begins the token that follows a page without objects. No key begins with it."""
-"""Deletions at the same time, where the store has no request that deletes many objects."""
 
 
 class S3:
@@ -57,6 +56,7 @@ class S3:
         self._runtime = runtime
         self._endpoint = ""
         """Known after the first request."""
+        self._may_be_minio = True
         self._has_whole_checksums = True
         """The store keeps the CRC-32C of a whole object that was uploaded in parts, as far as is known."""
         with self._translated("", "anything"):
@@ -69,6 +69,7 @@ class S3:
         return f"s3://{self._bucket}/{self._prefix}".rstrip("/") + profile + endpoint
 
     async def put(self, key: str, data: Buffer, crc32c: int, condition: Condition, mark: str) -> ObjectInfo:
+        await self._must_exist_to_match(key, condition)
         async with self._asking(key, PUT) as s3:
             answer = await s3.put_object(
                 Bucket=self._bucket,
@@ -80,6 +81,14 @@ class S3:
                 **_headers(condition),
             )
         return ObjectInfo(key, len(data), _etag(answer), self._runtime.clock.wall_ms(), crc32c, mark)
+
+    async def _must_exist_to_match(self, key: str, condition: Condition) -> None:
+        """MinIO of early 2025 ignores `If-Match` for a missing object, and would bring a deleted one back."""
+        if condition.if_match is not None and self._may_be_minio:
+            try:
+                await self.head(key)
+            except NotFound:
+                raise PreconditionFailed(f"{key} in {self.url} is gone", "Retry with its present version") from None
 
     async def get(self, key: str, start: int, size: int | None, etag: str | None) -> tuple[bytes, ObjectInfo]:
         wanted: dict[str, Any] = {"Bucket": self._bucket, "Key": self._prefix + key, "ChecksumMode": "ENABLED"}
@@ -108,6 +117,7 @@ class S3:
     async def head(self, key: str) -> ObjectInfo:
         async with self._asking(key, "s3:GetObject") as s3:
             answer = await s3.head_object(Bucket=self._bucket, Key=self._prefix + key, ChecksumMode="ENABLED")
+        self._may_be_minio = _server(answer) == _MINIO
         return self._info(key, int(answer["ContentLength"]), answer)
 
     async def list(self, prefix: str, after: str | None, limit: int) -> Page:
@@ -181,6 +191,7 @@ class S3:
     ) -> ObjectInfo:
         """Sends the checksum of each part, not `crc32c`, because some stores expect a checksum of the checksums
         there."""
+        await self._must_exist_to_match(upload.key, condition)
         async with self._asking(upload.key, PUT) as s3:
             answer = await s3.complete_multipart_upload(
                 Bucket=self._bucket,
@@ -222,7 +233,7 @@ class S3:
                 if one["Key"].startswith(self._prefix)
             ]
             if not answer.get("IsTruncated"):
-                return found, answer["ResponseMetadata"]["HTTPHeaders"].get("server", "")
+                return found, _server(answer)
             marker = {"KeyMarker": answer["NextKeyMarker"], "UploadIdMarker": answer["NextUploadIdMarker"]}
 
     async def place(self) -> tuple[str, str]:
@@ -286,6 +297,10 @@ def _headers(condition: Condition) -> dict[str, str]:
     if condition.if_absent:
         return {"IfNoneMatch": "*"}
     return {} if condition.if_match is None else {"IfMatch": condition.if_match}
+
+
+def _server(answer: dict[str, Any]) -> str:
+    return str(answer["ResponseMetadata"]["HTTPHeaders"].get("server", ""))
 
 
 def _etag(answer: dict[str, Any]) -> str:
