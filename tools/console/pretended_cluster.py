@@ -153,6 +153,7 @@ class PretendedCluster:
                 "members": 0,
                 "holders": [],
                 "open_offsets": 0,
+                "uncommitted": {},
             },
             "/v1/groups/{id}/rebalances": self._rebalances,
             "/v1/groups/{id}/deliveries": self._deliveries,
