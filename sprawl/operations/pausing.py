@@ -168,4 +168,7 @@ def warning_of_skips(status: PauseStatus) -> str | None:
     words = ["sprawl-admin", "group", "seek", status.group, "--to-datetime", since, "--live", "--yes"]
     for topic, indexes in status.uncommitted.items():
         words += ["--topic", f"{topic}:{','.join(map(str, indexes))}"]
-    return f"{status.risk_of_skips}. To keep these records, run before the resume: {shlex.join(words)}"
+    return (
+        f"{status.risk_of_skips}. With earliest, do nothing, because a seek would skip the older records. "
+        f"With latest, run before the resume: {shlex.join(words)}"
+    )

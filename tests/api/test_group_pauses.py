@@ -150,3 +150,4 @@ def test_wording_of_the_command_that_keeps_the_records_of_a_pause():
     status = PauseStatus("a b", GroupPause("User:ada", "", 86_400_999, None), 3, [], 0, {"orders": [1, 2]})
     command = "group seek 'a b' --to-datetime 1970-01-02T00:00:00+00:00 --live --yes --topic orders:1,2"
     assert warning_of_skips(status).endswith(command)
+    assert "With earliest, do nothing" in warning_of_skips(status)

@@ -319,7 +319,7 @@ function Paused({ status: { pause, holders, uncommitted = {} } }) {
   return html`<p role="status">
     <${Badge} tone="warn">paused<//> by ${visible(pause.user)} until ${pause.until ? time(pause.until) : "a resume"}${pause.reason && ` (${visible(pause.reason)})`}.${" "}
     ${holders.length ? `Still with partitions: ${visible(clients)}.` : "No member has partitions."}
-    ${unkept && ` Without a committed offset: ${visible(unkept)}. Consumers with auto.offset.reset=latest skip new records there, unless you reset these offsets to the time of the pause.`}
+    ${unkept && ` Without a committed offset: ${visible(unkept)}. Consumers with auto.offset.reset=latest skip new records there, unless you reset these offsets to the time of the pause. With earliest, do nothing, because a reset would skip the older records.`}
   </p>`;
 }
 
