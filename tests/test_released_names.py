@@ -12,7 +12,6 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
-from typer.main import get_command
 
 import sprawl.testing
 from sprawl import __version__
@@ -63,8 +62,7 @@ def commands(command: Any, context: Any) -> Iterator[tuple[str, set[str]]]:
 
 def test_released_commands_and_flags_exist() -> None:
     present = {}
-    for name, app in (("sprawl", sprawl_server), ("sprawl-admin", sprawl_admin)):
-        command = get_command(app)
+    for name, command in (("sprawl", sprawl_server), ("sprawl-admin", sprawl_admin)):
         present |= dict(commands(command, command.make_context(name, [], resilient_parsing=True)))
     assert missing(released("sprawl ", "sprawl-admin"), present) == {}
 

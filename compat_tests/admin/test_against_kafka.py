@@ -6,8 +6,8 @@ import json
 from typing import Any, Final
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import KafkaException, Producer
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.session import Session, Target, run

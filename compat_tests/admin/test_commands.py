@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from typing import Any
 
+from click.testing import CliRunner
 from confluent_kafka import Producer
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.operations.errors import NOT_FOUND, UNHEALTHY

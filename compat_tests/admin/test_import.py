@@ -6,9 +6,9 @@ import json
 import time
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic, ResourceType
-from typer.testing import CliRunner
 
 from compat_tests.brokers import is_kafka
 from sprawl.admin import cli

@@ -6,7 +6,7 @@ import json
 from typing import Any
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from compat_tests.admin.redpanda_relay import WITH_TOPIC_IDS, WITHOUT_TOPIC_IDS, redpanda_relay
 from compat_tests.admin.test_link import PATIENCE

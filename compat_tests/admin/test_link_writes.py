@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import KafkaError, Message, Producer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
-from typer.testing import CliRunner
 
 from compat_tests.admin.test_import import read
 from compat_tests.admin.test_link import PATIENCE, topics_of

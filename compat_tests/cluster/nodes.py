@@ -14,7 +14,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.server.commands import app
 from tools.harness.sprawl_server import SPRAWL, SprawlServer

@@ -11,8 +11,8 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from joserfc import jwt
-from typer.testing import CliRunner
 
 from compat_tests.conftest import StartBroker
 from compat_tests.logins.conftest import ISSUER_KEY

@@ -10,9 +10,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 from azure.storage.blob import ContainerClient
+from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
-from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.conftest import create_topic

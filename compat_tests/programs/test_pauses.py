@@ -15,8 +15,8 @@ from itertools import cycle
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Producer
-from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.programs.building import go_program, npm_installed, spring_classpath

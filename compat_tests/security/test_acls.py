@@ -6,8 +6,8 @@ import json
 from typing import Any, Final
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import KafkaError, Producer
-from typer.testing import CliRunner
 
 from compat_tests import brokers
 from compat_tests.conftest import StartBroker

@@ -9,11 +9,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated, Final
 
-import typer
-
 from sprawl import __version__
-from sprawl.admin.command_line import Noun, adopted
-from sprawl.admin.which_cluster import Root, remember
+from sprawl.admin.command_line import Noun
+from sprawl.admin.declarations import Option, parameters_of
+from sprawl.admin.which_cluster import SCREENS, Root, remember
 
 NOUNS: Final = {
     "cluster": "The cluster as a whole.",
@@ -42,38 +41,26 @@ NOUNS: Final = {
     "tier": "The cloud tier.",
 }
 
-app = typer.Typer(
-    cls=Root,
-    name="sprawl-admin",
-    help="Manage a cluster. Works with any Kafka cluster. Exit codes: 0 done, 1 refused, 2 wrong usage, 3 not found, 4 "
-    "denied, 5 no answer, 6 conflict, 7 problems found, 8 partly done.",
-    context_settings={"max_content_width": 120, "help_option_names": ["--help", "-h"]},
-    pretty_exceptions_enable=False,
-)
 
-
-def _print_version(wanted: bool) -> None:
-    if wanted:
-        typer.echo(f"sprawl-admin {__version__}")
-        raise typer.Exit
-
-
-@app.callback()
-def root(
+def _select_cluster(
     profile: Annotated[
-        str | None, typer.Option("--profile", help="A cluster by name: `profile list`.", show_default="SPRAWL_PROFILE")
+        str | None, Option("--profile", help="A cluster by name: `profile list`.", show_default="SPRAWL_PROFILE")
     ] = None,
     command_config: Annotated[
         Path | None,
-        typer.Option("--command-config", help="Settings of a Java client: `bootstrap.servers`, `sasl.*`, `ssl.*`."),
+        Option("--command-config", help="Settings of a Java client: `bootstrap.servers`, `sasl.*`, `ssl.*`."),
     ] = None,
-    _: Annotated[
-        bool, typer.Option("--version", is_eager=True, callback=_print_version, help="Print the version.")
-    ] = False,
 ) -> None:
     remember(profile, command_config)
 
 
-for _noun, _meaning in NOUNS.items():
-    app.add_typer(typer.Typer(cls=Noun, help=_meaning, no_args_is_help=True), name=_noun)
-adopted(app)
+app = Root(
+    "sprawl-admin",
+    SCREENS,
+    version=f"sprawl-admin {__version__}",
+    help="Manage a cluster. Works with any Kafka cluster. Exit codes: 0 done, 1 refused, 2 wrong usage, 3 not found, 4 "
+    "denied, 5 no answer, 6 conflict, 7 problems found, 8 partly done.",
+    callback=_select_cluster,
+    params=parameters_of(_select_cluster),
+    commands=[Noun(noun, description) for noun, description in NOUNS.items()],
+)

@@ -10,8 +10,9 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import redirect_stderr
 from typing import TYPE_CHECKING, Final
 
-import typer
+import click
 
+from sprawl.admin.errors import CommandExit
 from sprawl.admin.options import target
 from sprawl.admin.output import all_cells
 from sprawl.admin.session import run
@@ -31,42 +32,42 @@ Rows = Sequence[object]
 _REQUEST_TIMEOUT: Final = 1.0
 
 
-def topics(incomplete: str) -> list[str]:
+def topics(_context: click.Context, incomplete: str) -> list[str]:
     return _names(lambda session: list_topics(session, internal=True), incomplete)
 
 
-def groups(incomplete: str) -> list[str]:
+def groups(_context: click.Context, incomplete: str) -> list[str]:
     return _names(list_groups, incomplete)
 
 
-def groups_of_kind(context: typer.Context, incomplete: str) -> list[str]:
+def groups_of_kind(context: click.Context, incomplete: str) -> list[str]:
     """Completes names of consumer groups, or of share groups after `share`."""
     if context.parent is None or context.parent.info_name != "share":
-        return groups(incomplete)
+        return groups(context, incomplete)
 
     return _names(list_share_groups, incomplete)
 
 
-def brokers(incomplete: str) -> list[str]:
+def brokers(_context: click.Context, incomplete: str) -> list[str]:
     return _names(lambda session: list_brokers(session, placed=()), incomplete)  # without their partitions
 
 
-def named(context: typer.Context, incomplete: str) -> list[str]:
+def named(context: click.Context, incomplete: str) -> list[str]:
     """Completes names of the resource type before it: `config describe topic ...`."""
     known = {"topic": topics, "group": groups, "broker": brokers}
     kind = str(context.params.get("kind"))
-    return known[kind](incomplete) if kind in known else []
+    return known[kind](context, incomplete) if kind in known else []
 
 
-def users(incomplete: str) -> list[str]:
+def users(_context: click.Context, incomplete: str) -> list[str]:
     return _names(list_users, incomplete)
 
 
-def client_metrics(incomplete: str) -> list[str]:
+def client_metrics(_context: click.Context, incomplete: str) -> list[str]:
     return _names(list_subscriptions, incomplete)
 
 
-def transactions(incomplete: str) -> list[str]:
+def transactions(_context: click.Context, incomplete: str) -> list[str]:
     return _names(list_transactions, incomplete)
 
 
@@ -77,7 +78,7 @@ def _names(work: Callable[[Session], Awaitable[Rows]], incomplete: str) -> list[
     try:
         with redirect_stderr(io.StringIO()):
             return _beginning_with(incomplete, run(where, work))
-    except (typer.Exit, OSError):
+    except (CommandExit, OSError):
         return []
 
 
@@ -86,7 +87,7 @@ def _target() -> Target | None:
     try:
         with redirect_stderr(io.StringIO()):
             return target(typed_address(), _REQUEST_TIMEOUT)
-    except (typer.Exit, OSError):
+    except (CommandExit, OSError):
         return None
 
 

@@ -5,14 +5,24 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import NoReturn
+from typing import Final, NoReturn
 
-import typer
+import click
 
 from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 
+INTERRUPTED: Final = 130
+"""The exit code that shells use for Ctrl-C."""
 _harmless: ContextVar[int | None] = ContextVar("harmless", default=None)
 """The exit code that is no failure for this command, by `--if-exists` or `--if-not-exists`."""
+
+
+class CommandExit(Exception):
+    """Ends a command with an exit code. Unlike `SystemExit`, it lets the event loop shut down in order."""
+
+    def __init__(self, exit_code: int = 0) -> None:
+        super().__init__(exit_code)
+        self.exit_code = exit_code
 
 
 def tolerate(code: int | None) -> None:
@@ -24,10 +34,10 @@ def fail(message: str, code: int) -> NoReturn:
     """Ends a command."""
     if code == _harmless.get():
         outcome = "it stays as it is, also where it differs from this command" if code == CONFLICT else "nothing to do"
-        typer.echo(f"{message}; {outcome}", err=True)
-        raise typer.Exit
-    typer.echo(f"Error: {message}", err=True)
-    raise typer.Exit(code)
+        click.echo(f"{message}; {outcome}", err=True)
+        raise CommandExit
+    click.echo(f"Error: {message}", err=True)
+    raise CommandExit(code)
 
 
 @contextmanager

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Final
+from typing import Final
 
 _MEANINGS: Final = {
     "--add-config": ("--set",),
@@ -125,16 +125,6 @@ class CommandShape:
     options: Mapping[str, bool]
     """True for options that take a value."""
     arguments: Sequence[str]
-
-    @classmethod
-    def of(cls, params: Iterable[Any]) -> CommandShape:
-        """Takes the parameters of a Typer command."""
-        found = list(params)
-        options = [each for each in found if each.param_type_name == "option"]
-        return cls(
-            {name: not each.is_flag for each in options for name in (*each.opts, *each.secondary_opts)},
-            [each.name for each in found if each.param_type_name == "argument"],
-        )
 
     def takes_value(self, word: str) -> bool:
         """Returns True if the next word is the value of this option, or of the last one in `-Fc 5`."""

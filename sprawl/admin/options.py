@@ -10,13 +10,14 @@ from dataclasses import replace
 from functools import partial, wraps
 from inspect import Parameter, Signature, signature
 from os import environ
-from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Final, TypeVar
 
-import typer
+import click
 from msgspec import Struct
 
 from sprawl.admin.client_settings import ClientSettings
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.output import Columns, R
 from sprawl.admin.output import Output as Output
 from sprawl.admin.output import chosen as chosen
@@ -36,7 +37,7 @@ T = TypeVar("T")
 S = TypeVar("S", bound=Struct)
 Bootstrap = Annotated[
     str,
-    typer.Option(
+    Option(
         "--bootstrap-server",
         "--bootstrap",
         "-b",
@@ -47,28 +48,28 @@ Bootstrap = Annotated[
 ]
 OutputOption = Annotated[
     Output | None,
-    typer.Option("--output", "-o", help="Without it: a table on a terminal, JSON elsewhere.", show_default=False),
+    Option("--output", "-o", help="Without it: a table on a terminal, JSON elsewhere.", show_default=False),
 ]
 Http = Annotated[
     str,
-    typer.Option(
+    Option(
         "--http",
         help="A node's HTTP address.",
         metavar="HOST:PORT",
         show_default="SPRAWL_HTTP, or from the brokers",
     ),
 ]
-Timeout = Annotated[float, typer.Option(help="Seconds to wait for each answer.", metavar="SECONDS", min=0.1)]
+Timeout = Annotated[float, Option(help="Seconds to wait for each answer.", metavar="SECONDS", min=0.1)]
 Watch = Annotated[
     float | None,
-    typer.Option("--watch", "-w", help="Repeat the output at this interval in seconds.", metavar="SECONDS", min=0.1),
+    Option("--watch", "-w", help="Repeat the output at this interval in seconds.", metavar="SECONDS", min=0.1),
 ]
 Yes = Annotated[
     bool,
-    typer.Option("--yes/--dry-run", "-y", "--execute", help="Carry out the plan. Without it, only show the plan."),
+    Option("--yes/--dry-run", "-y", "--execute", help="Carry out the plan. Without it, only show the plan."),
 ]
-Confirmed = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Only check the change.")]
+Confirmed = Annotated[bool, Option("--yes", "-y", help="Do not ask for confirmation.")]
+DryRun = Annotated[bool, Option("--dry-run", help="Only check the change.")]
 LOCAL: Final = ""
 """No option names the brokers."""
 _CLEARED: Final = "\x1b[2J\x1b[H"
@@ -86,29 +87,24 @@ NodeTarget = Annotated[Target, "http"]
 
 def with_cluster(command: Callable[..., None]) -> Callable[..., None]:
     """Gives a command that takes a `Target` the options that select the cluster."""
-    hints = get_type_hints(command, include_extras=True)
-    place = next((name for name, kind in hints.items() if kind in (Target, NodeTarget)), None)
+    declared = dict(signature(command, eval_str=True).parameters)
+    place = next((name for name, parameter in declared.items() if parameter.annotation in (Target, NodeTarget)), None)
     if place is None:
         return command
     options: dict[str, tuple[Any, Any]] = {"bootstrap": (Bootstrap, LOCAL), "timeout": (Timeout, 10.0)}
-    if hints[place] == NodeTarget:
+    if declared.pop(place).annotation == NodeTarget:
         options["http"] = (Http, "")
 
     @wraps(command)
-    def with_options(**given: Any) -> None:
-        where = target(*(given.pop(name) for name in options))
-        command(**{place: where}, **given)
+    def with_options(**values: Any) -> None:
+        where = target(*(values.pop(name) for name in options))
+        command(**{place: where}, **values)
 
-    # Typer before 0.29 reads the options from the signature, later ones from the annotations.
-    own = [
-        each.replace(annotation=hints[name]) for name, each in signature(command).parameters.items() if name != place
-    ]
     added = [
         Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=kind)
         for name, (kind, default) in options.items()
     ]
-    with_options.__signature__ = Signature([*own, *added])  # type: ignore[attr-defined]
-    with_options.__annotations__ = {**hints, **{name: kind for name, (kind, _) in options.items()}}
+    with_options.__signature__ = Signature([*declared.values(), *added])  # type: ignore[attr-defined]
     return with_options
 
 
@@ -182,7 +178,7 @@ def report(message: str, rows: Sequence[R], output: Output | None) -> None:
     plain = output in (None, Output.TABLE, Output.WIDE)
     if not plain:
         show_rows(rows, output)
-    typer.echo(message, err=not plain)
+    click.echo(message, err=not plain)
 
 
 def shown_again(
@@ -197,14 +193,14 @@ def shown_again(
         while True:
             found = await session.patiently(lambda: work(session))
             if sys.stdout.isatty():
-                typer.echo(_CLEARED, nl=False, color=True)
+                click.echo(_CLEARED, nl=False, color=True)
             print_it(found)
             await pause(every)
 
     try:
         run(where, again, once=True)
     except KeyboardInterrupt:
-        raise typer.Exit(0) from None
+        raise CommandExit(0) from None
 
 
 @contextmanager

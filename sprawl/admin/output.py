@@ -139,7 +139,7 @@ def visible(value: object) -> str:
 
 
 def say(value: object) -> None:
-    """Prints a line. Typer would do it as well, but commands that print a table only do not import it."""
+    """Prints a line unchanged, and flushes it. `click.echo` would strip escape sequences."""
     sys.stdout.write(f"{value}\n")
     sys.stdout.flush()
 

@@ -11,9 +11,8 @@ from collections.abc import Mapping, Sequence
 from os import environ
 from typing import Annotated, Final
 
-import typer
-
 from sprawl.admin.client_settings import BadSettings, client_settings
+from sprawl.admin.declarations import Option
 from sprawl.admin.errors import wrong_usage
 from sprawl.admin.which_cluster import properties_for, settings_typed
 from sprawl.schemas.errors import SchemaError
@@ -21,7 +20,7 @@ from sprawl.schemas.settings import PREFIX, URL, RegistrySettings, is_registry_s
 
 RegistryOption = Annotated[
     list[str] | None,
-    typer.Option(
+    Option(
         "--schema-registry",
         "--property",
         help="Another schema registry than the cluster's own. Repeat the option for its settings: `NAME=VALUE`.",

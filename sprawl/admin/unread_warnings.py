@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
-import typer
+import click
 
 from sprawl.admin.output import visible
 from sprawl.contract.cures import UnreadWarning
@@ -21,4 +21,4 @@ async def warn_of_unread(
     from sprawl.operations.unread import TopicReaders  # other commands of topics start without the code of groups
 
     for warning in await question(TopicReaders(cluster)):
-        typer.echo(f"warning: {visible(warning.message)}", err=True)
+        click.echo(f"warning: {visible(warning.message)}", err=True)

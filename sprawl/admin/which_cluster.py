@@ -13,10 +13,12 @@ from dataclasses import dataclass, replace
 from itertools import islice
 from os import environ
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
+
+import click
 
 from sprawl.admin.client_settings import BadSettings, ClientSettings, client_settings, load, read_settings
-from sprawl.admin.command_line import ModuleGroup
+from sprawl.admin.command_line import ModuleGroup, TopLevelGroup
 from sprawl.admin.errors import wrong_usage
 from sprawl.admin.kafka_flags import command_words
 from sprawl.admin.output import shows_styles
@@ -47,12 +49,10 @@ class ClusterOptions:
 _chosen: ContextVar[ClusterOptions] = ContextVar("chosen", default=ClusterOptions())  # noqa: B039 - nothing in it can change
 
 
-class Root(ModuleGroup):
+class Root(TopLevelGroup, ModuleGroup):
     """Accepts global options anywhere in the line, and passes on a command's options that precede the command."""
 
-    first_module = SCREENS
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if not shows_styles():
             ctx.color = False
         own: list[str] = []

@@ -12,11 +12,12 @@ import sys
 from pathlib import Path
 from typing import Annotated, Final, NoReturn
 
-import typer
+import click
 
 from sprawl import __version__
-from sprawl.admin.command_line import CommandGroup, adopted
-from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.command_line import CommandGroup, TopLevelGroup
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import INTERRUPTED, CommandExit, fail, wrong_usage
 from sprawl.admin.output import print_json, print_table
 from sprawl.config.broker import BROKER_DEFINITIONS
 from sprawl.config.definitions import ConfigError, text_of
@@ -47,35 +48,22 @@ from sprawl.server.options import (
 )
 
 FAILED: Final = 1
-INTERRUPTED: Final = 130
+_BUILD: Final = "compiled" if IS_COMPILED else "not compiled"
+_VERSION: Final = f"sprawl {__version__} (Python {sys.version.split()[0]}), {_BUILD}"
 
-app = typer.Typer(
-    cls=CommandGroup,
-    name="sprawl",
-    help="A Kafka-compatible broker. `sprawl start` is all it takes; point any Kafka client at 127.0.0.1:9092.",
-    no_args_is_help=True,
-    context_settings={"max_content_width": 120, "help_option_names": ["--help", "-h"]},
-    pretty_exceptions_enable=False,
-)
-config_app = typer.Typer(
-    cls=CommandGroup,
-    help="Inspect settings: available keys, effective values, errors in a file.",
-    no_args_is_help=True,
-)
-app.add_typer(config_app, name="config")
+commands = CommandSet()
+config_commands = CommandSet()
 
 ConfigFile = Annotated[
     Path | None,
-    typer.Option("--config", "-c", help="`sprawl.toml`, or Kafka's `server.properties`.", metavar="FILE"),
+    Option("--config", "-c", help="`sprawl.toml`, or Kafka's `server.properties`.", metavar="FILE"),
 ]
 SetOption = Annotated[
-    list[str] | None, typer.Option("--set", "-s", help="One setting; may be repeated.", metavar="KEY=VALUE")
+    list[str] | None, Option("--set", "-s", help="One setting; may be repeated.", metavar="KEY=VALUE")
 ]
-NodeId = Annotated[int | None, typer.Option(help="Id of this node; of the first node with --nodes.", metavar="N")]
-NodeHttp = Annotated[
-    str, typer.Option("--http", envvar=HTTP_VARIABLE, help="The node's HTTP address.", metavar="HOST:PORT")
-]
-DataDir = Annotated[Path | None, typer.Option("--data-dir", "-d", help="Directory for the node's data.", metavar="DIR")]
+NodeId = Annotated[int | None, Option(help="Id of this node; of the first node with --nodes.", metavar="N")]
+NodeHttp = Annotated[str, Option("--http", envvar=HTTP_VARIABLE, help="The node's HTTP address.", metavar="HOST:PORT")]
+DataDir = Annotated[Path | None, Option("--data-dir", "-d", help="Directory for the node's data.", metavar="DIR")]
 
 
 class OutputFormat(enum.StrEnum):
@@ -83,30 +71,16 @@ class OutputFormat(enum.StrEnum):
     JSON = "json"
 
 
-def _print_version(wanted: bool) -> None:
-    if wanted:
-        version()
-        raise typer.Exit
-
-
-@app.callback()
-def root(
-    _: Annotated[
-        bool, typer.Option("--version", is_eager=True, callback=_print_version, help="Print the version.")
-    ] = False,
-) -> None: ...
-
-
-@app.command()
+@commands.command("start")
 def start(
     data_dir: DataDir = None,
     listeners: Annotated[
         list[str] | None,
-        typer.Option(help="Addresses for Kafka clients; may be repeated.", metavar="NAME://HOST:PORT[,...]"),
+        Option(help="Addresses for Kafka clients; may be repeated.", metavar="NAME://HOST:PORT[,...]"),
     ] = None,
     http: Annotated[
         str | None,
-        typer.Option(
+        Option(
             help="Address for the console, the HTTP API, the schema registry and metrics; empty: none. Default: "
             "127.0.0.1, 552 ports above the first listener (9644 for 9092), if that port is free.",
             metavar="HOST:PORT",
@@ -117,46 +91,46 @@ def start(
     node_id: NodeId = None,
     seeds: Annotated[
         list[str] | None,
-        typer.Option(help="Addresses of other nodes of the cluster; may be repeated.", metavar="HOST:PORT[,...]"),
+        Option(help="Addresses of other nodes of the cluster; may be repeated.", metavar="HOST:PORT[,...]"),
     ] = None,
     secret_file: Annotated[
-        Path | None, typer.Option(help="The cluster's secret, the same file on all machines.", metavar="FILE")
+        Path | None, Option(help="The cluster's secret, the same file on all machines.", metavar="FILE")
     ] = None,
     bucket: Annotated[
         str | None,
-        typer.Option(
+        Option(
             help="Give each new topic the cloud tier, and the cluster a backup, in s3://, gs://, az:// or a directory.",
             metavar="URL|DIR",
         ),
     ] = None,
     follow: Annotated[
         str | None,
-        typer.Option(
+        Option(
             help="Follow all topics of another Kafka cluster, from the first start on. Names its brokers.",
             metavar="HOST:PORT[,...]",
         ),
     ] = None,
     follow_config: Annotated[
         Path | None,
-        typer.Option(help="Properties file of a client of that cluster, with its TLS and login.", metavar="FILE"),
+        Option(help="Properties file of a client of that cluster, with its TLS and login.", metavar="FILE"),
     ] = None,
     nodes: Annotated[
         str | None,
-        typer.Option(
+        Option(
             help="Run N nodes, each as a process, on consecutive ports; `auto`: one for each core.", metavar="N|auto"
         ),
     ] = None,
-    restart: Annotated[bool, typer.Option("--restart", help="With --nodes: restart a node that has died.")] = False,
+    restart: Annotated[bool, Option("--restart", help="With --nodes: restart a node that has died.")] = False,
     temporary: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--temporary",
             help="For tests: use free ports and a temporary directory, print the addresses as JSON, offer faults over "
             "HTTP, and end with the parent process.",
         ),
     ] = False,
     insecure: Annotated[
-        bool, typer.Option("--insecure", help="Allow listening beyond this machine without TLS and authentication.")
+        bool, Option("--insecure", help="Allow listening beyond this machine without TLS and authentication.")
     ] = False,
 ) -> None:
     """Start one or several nodes, and serve until SIGTERM or Ctrl-C.
@@ -192,7 +166,7 @@ def start(
         insecure="true" if insecure else None,
     )
     if nodes == "auto" and has_single_node(loaded.config):
-        typer.echo(
+        click.echo(
             f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "
             "cores, start it once with their number: --nodes N.",
             err=True,
@@ -201,13 +175,13 @@ def start(
     if nodes is None:
         from sprawl.server.process import run
 
-        raise typer.Exit(run(loaded))
+        raise CommandExit(run(loaded))
     from sprawl.server import supervisor
 
     if nodes != "auto" and not (nodes.isdecimal() and int(nodes) > 0):
         fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
     with wrong_usage(ConfigError):
-        raise typer.Exit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
+        raise CommandExit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
 
 
 def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
@@ -218,12 +192,12 @@ def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:
     os.execv(sys.executable, [*program, str(os.getppid()), nodes, _text(file) or "", *pairs])  # noqa: S606
 
 
-@app.command()
+@commands.command("demo")
 def demo(
     port: Annotated[
-        int, typer.Option(help="First of four ports for Kafka clients; HTTP is 552 above.", min=1, max=64_000)
+        int, Option(help="First of four ports for Kafka clients; HTTP is 552 above.", min=1, max=64_000)
     ] = 9092,
-    keep: Annotated[bool, typer.Option("--keep", help="Keep the cluster running at the end, until Ctrl-C.")] = False,
+    keep: Annotated[bool, Option("--keep", help="Keep the cluster running at the end, until Ctrl-C.")] = False,
 ) -> None:
     """Run three nodes with a small shop's traffic, and explain what they do. Takes up to ten minutes.
 
@@ -237,28 +211,28 @@ def demo(
     from sprawl.server.demo.story import DemoError
 
     try:
-        is_complete = run_demo(port, typer.echo, keep=keep)
+        is_complete = run_demo(port, click.echo, keep=keep)
     except (DemoError, ClusterRefusedError, ConfigError, OSError) as problem:
         fail(f"the demo has failed: {problem}", FAILED)
-    typer.echo("\nThe nodes are stopped, and their directory is removed. `sprawl start` runs a broker of your own.")
-    raise typer.Exit(0 if is_complete else INTERRUPTED)
+    click.echo("\nThe nodes are stopped, and their directory is removed. `sprawl start` runs a broker of your own.")
+    raise CommandExit(0 if is_complete else INTERRUPTED)
 
 
-@app.command("format")
+@commands.command("format")
 def format_(
     data_dir: DataDir = None,
     node_id: NodeId = None,
-    cluster_id: Annotated[str, typer.Option(help="Join this cluster instead of creating a new id.", metavar="ID")] = "",
+    cluster_id: Annotated[str, Option(help="Join this cluster instead of creating a new id.", metavar="ID")] = "",
     secret_file: Annotated[
         Path | None,
-        typer.Option(help="The cluster's secret: a copy of another node's `cluster.secret`.", metavar="FILE"),
+        Option(help="The cluster's secret: a copy of another node's `cluster.secret`.", metavar="FILE"),
     ] = None,
-    nodes: Annotated[int | None, typer.Option(help="Prepare for `sprawl start --nodes N`.", metavar="N", min=1)] = None,
+    nodes: Annotated[int | None, Option(help="Prepare for `sprawl start --nodes N`.", metavar="N", min=1)] = None,
     release_version: Annotated[
-        str, typer.Option(help="Begin with the feature levels of this release of Kafka.", metavar="VERSION")
+        str, Option(help="Begin with the feature levels of this release of Kafka.", metavar="VERSION")
     ] = "",
     feature: Annotated[
-        list[str] | None, typer.Option(help="First level of a feature; may be repeated.", metavar="NAME=LEVEL")
+        list[str] | None, Option(help="First level of a feature; may be repeated.", metavar="NAME=LEVEL")
     ] = None,
     config: ConfigFile = None,
     set_: SetOption = None,
@@ -291,15 +265,15 @@ def format_(
     except (ConfigError, OSError) as problem:
         fail(str(problem), FAILED)
     for one, identity in prepared:
-        typer.echo(
+        click.echo(
             f"{one.data_dir}: cluster {identity.cluster_id}, node {identity.node_id}, directory {identity.directory_id}"
         )
 
 
-@app.command("accept-loss")
+@commands.command("accept-loss")
 def accept_loss(
     data_dir: DataDir = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Change the files; without it, only show the loss.")] = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Change the files; without it, only show the loss.")] = False,
     config: ConfigFile = None,
     set_: SetOption = None,
 ) -> None:
@@ -318,25 +292,25 @@ def accept_loss(
         parts = [f"offsets {offsets[0]} to {offsets[-1]} are lost" for offsets in loss.lost]
         if loss.may_lack_end:
             parts.append(f"records from offset {loss.end_offset} on may be lost, and new ones get their offsets")
-        typer.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
+        click.echo(f"{loss.directory.topic}-{loss.directory.partition}: {'; '.join(parts) or 'no record is lost'}")
     if not losses:
-        typer.echo("The node has found no damage in a partition without another replica.")
+        click.echo("The node has found no damage in a partition without another replica.")
     else:
-        typer.echo("The loss is accepted: start the node." if yes else "No record was given up yet: add --yes.")
+        click.echo("The loss is accepted: start the node." if yes else "No record was given up yet: add --yes.")
 
 
-@app.command("recover-quorum")
+@commands.command("recover-quorum")
 def recover_quorum(
     data_dir: DataDir = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Change the files; without it, only show the plan.")] = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Change the files; without it, only show the plan.")] = False,
     keep: Annotated[
-        str, typer.Option(help="Surviving nodes of other machines. They keep their records.", metavar="ID[,...]")
+        str, Option(help="Surviving nodes of other machines. They keep their records.", metavar="ID[,...]")
     ] = "",
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="Go on even if the bucket has more than the recovery can use.")
+        bool, Option("--accept-loss", help="Go on even if the bucket has more than the recovery can use.")
     ] = False,
     secret_file: Annotated[
-        Path | None, typer.Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
+        Path | None, Option(help="The cluster's secret, to check that no lost node runs.", metavar="FILE")
     ] = None,
     config: ConfigFile = None,
     set_: SetOption = None,
@@ -356,30 +330,30 @@ def recover_quorum(
         fail(f"--keep {keep}: must be ids of nodes, such as 101,102.", USAGE)
     settings = _load(config, set_, data_dir=_text(data_dir), secret_file=_text(secret_file)).config
     try:
-        run(settings, set(map(int, kept)), typer.echo, execute=yes, accept_loss=accept_loss)
+        run(settings, set(map(int, kept)), click.echo, execute=yes, accept_loss=accept_loss)
     except (RecoveryRefusedError, ConfigError, OSError, ApiError) as problem:
         fail(str(problem), FAILED)
 
 
-@app.command()
+@commands.command("status")
 def status(
     address: NodeHttp = HTTP_ADDRESS,
-    timeout: Annotated[float, typer.Option(help="Seconds to wait for an answer.", metavar="SECONDS")] = STATUS_TIMEOUT,
+    timeout: Annotated[float, Option(help="Seconds to wait for an answer.", metavar="SECONDS")] = STATUS_TIMEOUT,
 ) -> None:
     """Check whether a node is ready. Exit code 0: ready; 7: not ready; 5: no answer.
 
     Example: `sprawl status --http 127.0.0.1:9644`
     """
 
-    raise typer.Exit(health_check.status(address, timeout))
+    raise CommandExit(health_check.status(address, timeout))
 
 
-@app.command()
+@commands.command("prepare-stop")
 def prepare_stop(
     address: NodeHttp = HTTP_ADDRESS,
-    wait: Annotated[float, typer.Option(min=0, help="Seconds to wait at most.", metavar="SECONDS")] = 900,
+    wait: Annotated[float, Option(min=0, help="Seconds to wait at most.", metavar="SECONDS")] = 900,
     leave: Annotated[
-        bool, typer.Option("--leave", help="Drain the machine first. Its nodes are unregistered after their stop.")
+        bool, Option("--leave", help="Drain the machine first. Its nodes are unregistered after their stop.")
     ] = False,
     data_dir: DataDir = None,
 ) -> None:
@@ -393,28 +367,27 @@ def prepare_stop(
     Leave for good, unless the nodes start again: `sprawl prepare-stop --leave --data-dir /var/lib/sprawl`
     """
     if not leave:
-        raise typer.Exit(health_check.prepare_stop(address, wait))
+        raise CommandExit(health_check.prepare_stop(address, wait))
     if data_dir is None:
         fail("--leave needs the --data-dir of `sprawl start`.", USAGE)
     try:
         directories = node_directories(str(data_dir))
-        raise typer.Exit(health_check.prepare_departure(address, wait, directories))
+        raise CommandExit(health_check.prepare_departure(address, wait, directories))
     except (ConfigError, OSError) as problem:
         fail(str(problem), FAILED)
 
 
-@app.command()
+@commands.command("version")
 def version() -> None:
     """Print the version. Example: `sprawl version`"""
-    build = "compiled" if IS_COMPILED else "not compiled"
-    typer.echo(f"sprawl {__version__} (Python {sys.version.split()[0]}), {build}")
+    click.echo(_VERSION)
 
 
-@config_app.command("list")
+@config_commands.command("list")
 def config_list(
-    pattern: Annotated[str, typer.Argument(help="Show only keys that contain this text.")] = "",
-    everything: Annotated[bool, typer.Option("--all", help="Include Kafka's keys without effect.")] = False,
-    output: Annotated[OutputFormat, typer.Option("--output", "-o")] = OutputFormat.TABLE,
+    pattern: Annotated[str, Argument(help="Show only keys that contain this text.")] = "",
+    everything: Annotated[bool, Option("--all", help="Include Kafka's keys without effect.")] = False,
+    output: Annotated[OutputFormat, Option("--output", "-o")] = OutputFormat.TABLE,
 ) -> None:
     """List the settings of a broker: key, type, default, meaning.
 
@@ -436,12 +409,12 @@ def config_list(
     _print_rows(rows, output)
 
 
-@config_app.command("show")
+@config_commands.command("show")
 def config_show(
-    pattern: Annotated[str, typer.Argument(help="Show only keys that contain this text.")] = "",
+    pattern: Annotated[str, Argument(help="Show only keys that contain this text.")] = "",
     config: ConfigFile = None,
     set_: SetOption = None,
-    output: Annotated[OutputFormat, typer.Option("--output", "-o")] = OutputFormat.TABLE,
+    output: Annotated[OutputFormat, Option("--output", "-o")] = OutputFormat.TABLE,
 ) -> None:
     """Show the effective settings of a start with the same file, variables and options, with the source of each.
 
@@ -461,15 +434,15 @@ def config_show(
     ]
     _print_rows(rows, output)
     if loaded.warning:
-        typer.echo(f"Warning: {loaded.warning}", err=True)
+        click.echo(f"Warning: {loaded.warning}", err=True)
 
 
-@config_app.command("check")
+@config_commands.command("check")
 def config_check(
-    file: Annotated[Path, typer.Argument(help="`sprawl.toml` or `server.properties`.")],
+    file: Annotated[Path, Argument(help="`sprawl.toml` or `server.properties`.")],
     insecure: Annotated[
         bool,
-        typer.Option("--insecure", help="Check as for `start --insecure`: open to other machines."),
+        Option("--insecure", help="Check as for `start --insecure`: open to other machines."),
     ] = False,
 ) -> None:
     """Check a settings file: lists all errors and the keys without effect. Exit code 0: usable; 1: not.
@@ -487,20 +460,30 @@ def config_check(
             config = load(file=(path, text), arguments=arguments, placeholders=placeholders()).config
             errors = start_problems(config)
             for pitfall in pitfalls(config):
-                typer.echo(f"Warning: {pitfall}", err=True)
+                click.echo(f"Warning: {pitfall}", err=True)
     except ConfigError as problem:
         fail(str(problem), FAILED)
     for notice in found.notices:
-        typer.echo(f"no effect: {notice}")
+        click.echo(f"no effect: {notice}")
     for error in errors:
-        typer.echo(f"Error: {error}", err=True)
+        click.echo(f"Error: {error}", err=True)
     counts = f"{found.acting} settings act, {len(found.notices)} have no effect"
     if errors:
         fail(f"{file} is not usable: {len(errors)} wrong, {counts}", FAILED)
-    typer.echo(f"{file}: usable; {counts}")
+    click.echo(f"{file}: usable; {counts}")
 
 
-adopted(app)
+app = TopLevelGroup(
+    "sprawl",
+    commands,
+    version=_VERSION,
+    help="A Kafka-compatible broker. `sprawl start` is all it takes; point any Kafka client at 127.0.0.1:9092.",
+)
+app.add_command(
+    CommandGroup(
+        "config", config_commands, help="Inspect settings: available keys, effective values, errors in a file."
+    )
+)
 
 
 def _load(file: Path | None, pairs: list[str] | None, **options: str | None) -> Loaded:

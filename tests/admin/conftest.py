@@ -1,19 +1,12 @@
-"""Set-up of all tests of `sprawl-admin`: one command tree, and addresses without a broker.
-
-Typer's runner would build the tree anew for each call.
-"""
+"""Set-up of all tests of `sprawl-admin`: addresses without a broker."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
-from functools import cache
 from socket import socket
 
 import pytest
-import typer.testing
-
-typer.testing._get_command = cache(typer.main.get_command)  # type: ignore[attr-defined]
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ from itertools import count
 from random import Random
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.operations.declared.applying import FilePlan

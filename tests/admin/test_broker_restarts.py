@@ -7,9 +7,9 @@ from contextlib import aclosing
 from typing import Any
 
 import pytest
-import typer
 
 from sprawl.admin import session
+from sprawl.admin.errors import CommandExit
 from sprawl.admin.session import Session, Target
 from sprawl.client import topic_client
 from sprawl.contract.topics import NewTopic
@@ -162,7 +162,7 @@ def test_a_number_beyond_the_protocol_is_wrong_usage(
         return Encoding(Connection(), target, None)  # type: ignore[arg-type]
 
     monkeypatch.setattr(session, "connected", connected)
-    with pytest.raises(typer.Exit) as ended:
+    with pytest.raises(CommandExit) as ended:
         session.run(Target((), float("inf")), lambda asked: create_topic(asked, NewTopic("t", 3_000_000_000)))
     assert ended.value.exit_code == USAGE
     assert "2147483647" in capsys.readouterr().err

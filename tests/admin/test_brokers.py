@@ -9,8 +9,8 @@ from unittest.mock import patch
 from uuid import UUID
 
 import pytest
+from click.testing import CliRunner
 from msgspec import structs
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.options import target

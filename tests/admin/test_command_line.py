@@ -7,11 +7,11 @@ import subprocess
 import sys
 
 import pytest
-import typer
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
-from sprawl.admin.command_line import CommandGroup, adopted
+from sprawl.admin.command_line import TopLevelGroup
+from sprawl.admin.declarations import CommandSet
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, translated, verb_first
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, ClusterRefusedError
@@ -184,20 +184,20 @@ def test_command_line_argument_must_be_utf_8() -> None:
 
 
 @pytest.fixture
-def app() -> typer.Typer:
+def app() -> TopLevelGroup:
     """Commands that fail as those of `topic` do."""
-    made = typer.Typer(cls=CommandGroup)
+    made = CommandSet()
 
-    @made.command()
+    @made.command("create")
     def create(name: str, count: int = 1) -> None:
         fail(f"{name}: there is one", CONFLICT)
 
-    @made.command()
+    @made.command("delete")
     def delete(names: list[str]) -> None:
         refused = [ClusterRefusedError(name, NOT_FOUND) for name in names if name != "there"]
         fail_by(ClusterRefusedError.of_several(refused, len(names)))
 
-    return adopted(made)
+    return TopLevelGroup("program", made, version="1")
 
 
 @pytest.mark.parametrize(
@@ -214,7 +214,7 @@ def app() -> typer.Typer:
         ("delete there a", 8),
     ],
 )
-def test_if_exists_flags_change_exit_code(app: typer.Typer, words: str, code: int) -> None:
+def test_if_exists_flags_change_exit_code(app: TopLevelGroup, words: str, code: int) -> None:
     assert CliRunner().invoke(app, words.split()).exit_code == code
 
 

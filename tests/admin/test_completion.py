@@ -4,12 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import click
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli, completion
 from sprawl.admin.commands import profile
 from sprawl.testing import Cluster
+
+CONTEXT = click.Context(cli.app)
 
 
 @pytest.fixture(autouse=True)
@@ -23,9 +26,9 @@ def test_names_of_the_running_cluster_are_completed(monkeypatch: pytest.MonkeyPa
         for name in ("orders", "orders-copy", "people"):
             cluster.create_topic(name)
         monkeypatch.setenv("SPRAWL_BOOTSTRAP", cluster.bootstrap_servers)
-        assert completion.topics("ord") == ["orders", "orders-copy"]
-        assert len(completion.brokers("")) == 1
-        assert completion.groups("nobody") == []
+        assert completion.topics(CONTEXT, "ord") == ["orders", "orders-copy"]
+        assert len(completion.brokers(CONTEXT, "")) == 1
+        assert completion.groups(CONTEXT, "nobody") == []
         asked = {
             "_SPRAWL_ADMIN_COMPLETE": "complete_bash",
             "COMP_WORDS": "sprawl-admin topic trim peo",
@@ -42,6 +45,6 @@ def test_a_cluster_that_does_not_answer_completes_to_nothing(
     refused_address: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("SPRAWL_BOOTSTRAP", refused_address)
-    assert completion.topics("") == completion.groups("") == completion.brokers("") == []
+    assert completion.topics(CONTEXT, "") == completion.groups(CONTEXT, "") == completion.brokers(CONTEXT, "") == []
     said = capsys.readouterr()
     assert (said.out, said.err) == ("", "")

@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterator
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.operations.errors import NOT_FOUND, USAGE

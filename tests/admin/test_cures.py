@@ -15,8 +15,8 @@ from pathlib import Path
 from time import monotonic
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.contract.unread import ReaderReset

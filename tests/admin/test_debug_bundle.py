@@ -12,11 +12,12 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import debug
 from sprawl.admin.debug_bundle import DebugBundle
+from sprawl.admin.errors import CommandExit
 from sprawl.operations.errors import CONFLICT
 from sprawl.reporting.http import HealthStatus, StatusServer, serve_to_all, status_pages
 from sprawl.reporting.logs import configure
@@ -54,7 +55,7 @@ def test_a_bundle_is_written_for_its_owner_and_over_no_other_file(tmp_path: Path
     path = tmp_path / "1-bundle.zip"
     debug._write(path, b"archive")
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
-    with pytest.raises(debug.typer.Exit) as ended:
+    with pytest.raises(CommandExit) as ended:
         debug._write(path, b"other")
     assert ended.value.exit_code == CONFLICT
     assert path.read_bytes() == b"archive"

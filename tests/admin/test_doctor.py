@@ -13,7 +13,7 @@ from unittest.mock import AsyncMock
 from uuid import UUID
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import cluster as commands

@@ -9,14 +9,15 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import click
 import pytest
-import typer
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
+from sprawl.admin.command_line import Command
 
-ROOT: Any = typer.main.get_command(cli.app)
-CONTEXT: Any = typer.Context(ROOT)
+ROOT = cli.app
+CONTEXT = click.Context(ROOT)
 DOCS = Path(__file__).parents[2] / "docs" / "admin.md"
 
 
@@ -37,6 +38,8 @@ def test_every_command_explains_itself_with_an_example(path: tuple[str, ...]) ->
     assert result.exit_code == 0
     said = " ".join(result.stdout.split())
     assert "Example:" in said
+    flags = [flag for parameter in COMMANDS[path].params for flag in (*parameter.opts, *parameter.secondary_opts)]
+    assert len(flags) == len(set(flags))
     assert f"sprawl-admin {' '.join(path)}" in said
 
 
@@ -52,16 +55,11 @@ def shown() -> list[str]:
 
 
 @pytest.mark.parametrize("line", shown())
-def test_commands_in_docs_are_parsed(line: str) -> None:
-    words = shlex.split(line)[1:]
-    context = ROOT.make_context("sprawl-admin", list(words), resilient_parsing=True)
-    command, rest = ROOT, [*context._protected_args, *context.args]
-    path: tuple[str, ...] = ()
-    while hasattr(command, "commands"):
-        name = rest.pop(0)
-        command, path = command.get_command(context, name), (*path, name)
-        assert command is not None, f"{line}: there is no {name}"
-    command.make_context(" ".join(path), rest)  # raises where an option or argument is not known
+def test_commands_in_docs_are_parsed(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    parsed = []
+    monkeypatch.setattr(Command, "invoke", lambda command, context: parsed.append(command.name))
+    result = CliRunner().invoke(cli.app, shlex.split(line)[1:])
+    assert (result.exit_code, len(parsed)) == (0, 1), result.output
 
 
 def test_the_docs_show_something() -> None:

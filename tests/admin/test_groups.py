@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Consumer, Producer, TopicPartition
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNREACHABLE, USAGE

@@ -7,8 +7,8 @@ import time
 from unittest.mock import AsyncMock
 
 import pytest
+from click.testing import CliRunner
 from msgspec import convert
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import hotspots

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli, topic_import
 from sprawl.groups.offsets import CommittedOffset

@@ -6,9 +6,9 @@ import json
 from collections.abc import Iterator
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import Producer
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.api.sql import sql_topic

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka import Producer
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.commands import topic

@@ -6,8 +6,8 @@ import json
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 from msgspec import convert
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands import balancer, partition

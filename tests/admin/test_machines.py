@@ -9,7 +9,7 @@ from typing import Any
 from uuid import UUID
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.options import target

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import click
 import pytest
-import typer
 
 import sprawl
 from sprawl.admin import cli
@@ -24,8 +24,8 @@ from sprawl.operations.link_advice import link_command
 from sprawl.server import commands
 
 PROGRAMS: dict[str, Any] = {
-    "sprawl-admin": typer.main.get_command(cli.app),
-    "sprawl": typer.main.get_command(commands.app),
+    "sprawl-admin": cli.app,
+    "sprawl": commands.app,
 }
 AWKWARD = "it's (a) $name"
 FREE_TEXT = re.compile(r"group|principal|transactional_id|directory|path")
@@ -91,7 +91,7 @@ def parse(offer: Offer) -> None:
     command = PROGRAMS[program]
     while hasattr(command, "commands") and (words or offer.is_whole):
         name = words.pop(0)
-        command = command.get_command(typer.Context(command), name)
+        command = command.get_command(click.Context(command), name)
         assert command is not None, f"there is no command {name}"
     if offer.is_whole:
         command.make_context(program, words)

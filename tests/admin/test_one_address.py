@@ -12,7 +12,7 @@ from socket import socket
 from typing import Any, cast
 
 import pytest
-from typer.testing import CliRunner, Result
+from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.session import Session, Target, run

@@ -5,8 +5,8 @@ from __future__ import annotations
 from uuid import UUID
 
 import pytest
+from click.testing import CliRunner
 from msgspec import to_builtins
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.operations.errors import USAGE, ClusterRefusedError

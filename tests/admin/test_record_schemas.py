@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka.schema_registry import Schema, SchemaRegistryClient
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, has_secrets

@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer, TopicPartition
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.session import Target, connected

@@ -16,8 +16,8 @@ from pathlib import Path
 from string import Template
 
 import pytest
+from click.testing import CliRunner, Result
 from confluent_kafka import Consumer, Producer
-from typer.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.api.json_types import JsonType, json_type

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner, Result
+from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, USAGE

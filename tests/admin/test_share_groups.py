@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 import pytest
+from click.testing import CliRunner
 from confluent_kafka import AcknowledgeType, Producer, ShareConsumer
 from msgspec import convert
-from typer.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.commands.group import waiting_cells

@@ -18,18 +18,18 @@ from sprawl.contract.groups import GroupRow
 from sprawl_protocol.records import Record
 
 _PROGRAM = """
-import asyncio, signal, typer
+import asyncio, signal, click
 from sprawl.admin.shims import __main__ as shims
 def fill(words):
     for _ in range(100_000):
-        typer.echo("\\u00e9")
+        click.echo("\\u00e9")
 async def read():
     asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGTERM)
     try:
         await asyncio.Event().wait()
     finally:
         await asyncio.sleep(0)
-        typer.echo("left the group")
+        click.echo("left the group")
 def background(words):
     asyncio.run(read())
 if "background" in __import__("sys").argv:

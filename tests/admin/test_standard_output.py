@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.output import accept_all_characters, print_table
@@ -61,7 +61,7 @@ def test_styles_are_left_out_where_they_are_not_wanted(
     "program",
     [
         "import sys; from sprawl.admin.cli import main; sys.argv[1:] = ['--version']; main()",
-        "import typer; from sprawl.admin.shims import __main__ as shims; shims.COMMANDS['-c'] = typer.echo; "
+        "import click; from sprawl.admin.shims import __main__ as shims; shims.COMMANDS['-c'] = click.echo; "
         "import sys; sys.argv.insert(1, '-c'); shims.run()",
     ],
 )

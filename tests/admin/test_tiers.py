@@ -10,7 +10,7 @@ from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.contract.tiers import TrashReason

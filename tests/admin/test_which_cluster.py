@@ -12,7 +12,7 @@ from contextvars import Context
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner, Result
+from click.testing import CliRunner, Result
 
 from sprawl.admin import cli
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save

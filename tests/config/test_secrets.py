@@ -6,7 +6,7 @@ import logging
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.config.broker import BROKER_DEFINITIONS, BrokerConfig
 from sprawl.config.definitions import ConfigError

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.wire.client import ClientError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.api.declarations import Caller

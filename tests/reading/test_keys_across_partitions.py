@@ -12,7 +12,7 @@ import duckdb
 import msgspec
 import pyarrow as pa
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.admin.session import Session

@@ -17,7 +17,7 @@ OF_FEW_NODES = {
     "sprawl.tables.topic_reader",
     "sprawl.tiers",
 }
-OF_COMMANDS = {"pydantic", "rich", "sprawl.admin", "typer"}
+OF_COMMANDS = {"pydantic", "rich", "sprawl.admin", "click"}
 
 
 def imported(*modules: str) -> set[str]:

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.contract.nodes import LEAVE_FILE
 from sprawl.reporting.http import HttpPage, Pages, StatusServer, serve_to_all

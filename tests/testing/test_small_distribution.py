@@ -44,7 +44,7 @@ def test_it_needs_the_same_versions_as_the_broker():
 @pytest.mark.long
 def test_a_cluster_needs_no_more_than_is_declared():
     left_out = dependencies(TOP) - dependencies(TOP / "deploy" / "testing")
-    assert {"aiobotocore", "lightgbm", "typer"} <= left_out
+    assert {"aiobotocore", "lightgbm", "click"} <= left_out
     modules = {
         name for name, owners in packages_distributions().items() if left_out & {each.lower() for each in owners}
     }

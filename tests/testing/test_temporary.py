@@ -12,9 +12,9 @@ import urllib.request
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 from kafka import KafkaProducer
 from kafka.errors import TopicAuthorizationFailedError
-from typer.testing import CliRunner
 
 from sprawl.server.commands import app
 from tools.harness.waiting import until

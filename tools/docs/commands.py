@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any, Final
 
-from typer.main import get_command
-
 from sprawl.admin.application import app as sprawl_admin
 from sprawl.server.commands import app as sprawl_server
 
@@ -27,8 +25,7 @@ def page() -> str:
 
 
 def _sections() -> Iterator[str]:
-    for name, app in (("sprawl", sprawl_server), ("sprawl-admin", sprawl_admin)):
-        command: Any = get_command(app)
+    for name, command in (("sprawl", sprawl_server), ("sprawl-admin", sprawl_admin)):
         context = command.make_context(name, [], resilient_parsing=True)
         nouns = {verb: command.get_command(context, verb) for verb in command.list_commands(context)}
         alone = {verb: each for verb, each in nouns.items() if not hasattr(each, "list_commands")}

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
-from sprawl.admin.errors import fail, fail_by
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail, fail_by
 from sprawl.admin.options import Output, OutputOption, Watch, Yes, chosen, listed, show_rows
 from sprawl.admin.output import Cells
 from sprawl.admin.session import run
@@ -32,37 +33,37 @@ from sprawl.security.acl import Pattern, Permission
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
-Principal = Annotated[str, typer.Argument(help="For example User:alice or Group:billing. User:* stands for all users.")]
-ByPrincipal = Annotated[str | None, typer.Option("--principal", help="Only this principal, such as User:alice.")]
+Principal = Annotated[str, Argument(help="For example User:alice or Group:billing. User:* stands for all users.")]
+ByPrincipal = Annotated[str | None, Option("--principal", help="Only this principal, such as User:alice.")]
 Topics = Annotated[
     list[str] | None,
-    typer.Option("--topic", help="A topic, * for all; may be repeated.", autocompletion=completion.topics),
+    Option("--topic", help="A topic, * for all; may be repeated.", complete=completion.topics),
 ]
 Groups = Annotated[
     list[str] | None,
-    typer.Option("--group", help="A group, * for all; may be repeated.", autocompletion=completion.groups),
+    Option("--group", help="A group, * for all; may be repeated.", complete=completion.groups),
 ]
-Transactions = Annotated[list[str] | None, typer.Option("--txn", help="A transactional id; may be repeated.")]
-Cluster = Annotated[bool, typer.Option("--cluster", help="The cluster itself.")]
-Prefixed = Annotated[bool, typer.Option("--prefixed", help="Treat the names as prefixes.")]
-Host = Annotated[str | None, typer.Option("--host", help="Only from this address or range, such as 10.0.0.0/8.")]
+Transactions = Annotated[list[str] | None, Option("--txn", help="A transactional id; may be repeated.")]
+Cluster = Annotated[bool, Option("--cluster", help="The cluster itself.")]
+Prefixed = Annotated[bool, Option("--prefixed", help="Treat the names as prefixes.")]
+Host = Annotated[str | None, Option("--host", help="Only from this address or range, such as 10.0.0.0/8.")]
 
 
 Reads = Annotated[
     list[str] | None,
-    typer.Option("--read", help="A topic to read, * for all; may be repeated.", autocompletion=completion.topics),
+    Option("--read", help="A topic to read, * for all; may be repeated.", complete=completion.topics),
 ]
 AsGroup = Annotated[
     str | None,
-    typer.Option("--group", help="The group as which the user reads.", autocompletion=completion.groups),
+    Option("--group", help="The group as which the user reads.", complete=completion.groups),
 ]
 Writes = Annotated[
     list[str] | None,
-    typer.Option("--write", help="A topic to write, * for all; may be repeated.", autocompletion=completion.topics),
+    Option("--write", help="A topic to write, * for all; may be repeated.", complete=completion.topics),
 ]
-InTransaction = Annotated[str | None, typer.Option("--txn", help="A transactional id, for producers that use one.")]
+InTransaction = Annotated[str | None, Option("--txn", help="A transactional id, for producers that use one.")]
 
 
 @app.command("list")
@@ -74,7 +75,7 @@ def acl_list(
     transactions: Transactions = None,
     cluster: Cluster = False,
     matching: Annotated[
-        bool, typer.Option("--matching", help="Include ACLs for prefixes and * that match the names.")
+        bool, Option("--matching", help="Include ACLs for prefixes and * that match the names.")
     ] = False,
     output: OutputOption = None,
     watch: Watch = None,
@@ -93,14 +94,14 @@ def acl_list(
 def acl_create(
     where: Target,
     principal: Principal,
-    operations: Annotated[str, typer.Argument(help="Operations, separated by commas: read, write, describe, all, ...")],
+    operations: Annotated[str, Argument(help="Operations, separated by commas: read, write, describe, all, ...")],
     topics: Topics = None,
     groups: Groups = None,
     transactions: Transactions = None,
     cluster: Cluster = False,
     prefixed: Prefixed = False,
     deny: Annotated[
-        bool, typer.Option("--deny", help="Deny the operations. This has priority over ACLs that allow them.")
+        bool, Option("--deny", help="Deny the operations. This has priority over ACLs that allow them.")
     ] = False,
     host: Host = None,
     output: OutputOption = None,
@@ -157,14 +158,14 @@ def acl_delete(
     principal: ByPrincipal = None,
     operations: Annotated[
         list[str] | None,
-        typer.Option("--operation", help="Only these operations, separated by commas; may be repeated."),
+        Option("--operation", help="Only these operations, separated by commas; may be repeated."),
     ] = None,
     topics: Topics = None,
     groups: Groups = None,
     transactions: Transactions = None,
     cluster: Cluster = False,
     prefixed: Prefixed = False,
-    deny: Annotated[bool, typer.Option("--deny", help="Only ACLs that deny operations.")] = False,
+    deny: Annotated[bool, Option("--deny", help="Only ACLs that deny operations.")] = False,
     host: Host = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -183,7 +184,7 @@ def acl_delete(
         return await delete_acls(session, rules, execute=yes)
 
     show_rows(run(where, work), output)
-    typer.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
 
 
 @app.command("explain")
@@ -192,16 +193,16 @@ def acl_explain(
     principal: Principal,
     operations: Annotated[
         str | None,
-        typer.Argument(help="Operations, separated by commas: read, write, ... Default: all.", show_default=False),
+        Argument(help="Operations, separated by commas: read, write, ... Default: all."),
     ] = None,
     topics: Topics = None,
     groups: Groups = None,
     transactions: Transactions = None,
     cluster: Cluster = False,
-    host: Annotated[str | None, typer.Option("--host", help="The client's address. Default: any.")] = None,
+    host: Annotated[str | None, Option("--host", help="The client's address. Default: any.")] = None,
     member_of: Annotated[
         list[str] | None,
-        typer.Option("--member-of", help="A group of the user at the identity provider; may be repeated."),
+        Option("--member-of", help="A group of the user at the identity provider; may be repeated."),
     ] = None,
     output: OutputOption = None,
 ) -> None:
@@ -220,9 +221,9 @@ def acl_explain(
     show_rows(rows, output, narrow=_decision)
     if operations and chosen(output) is Output.TABLE:
         for command in dict.fromkeys(command for row in rows for command in row.to_allow):
-            typer.echo(f"to allow it: {command}", err=True)
+            click.echo(f"to allow it: {command}", err=True)
     if not all(row.allowed for row in rows):
-        raise typer.Exit(DENIED)
+        raise CommandExit(DENIED)
 
 
 def _decision(row: ExplainedAccess) -> Cells:

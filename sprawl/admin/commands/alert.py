@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, for_people, listed, show_rows
 from sprawl.admin.output import Cells, flat_rows
 from sprawl.admin.session import Session, run
@@ -16,7 +17,7 @@ from sprawl.contract.alerts import Alert
 from sprawl.operations import alerts
 from sprawl.operations.alerts import list_alerts, silence_alert, unknown_alerts
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("list")
@@ -29,7 +30,7 @@ def alert_list(where: NodeTarget, output: OutputOption = None, watch: Watch = No
     async def work(session: Session) -> Sequence[object]:
         firing = await list_alerts(session)
         if unknown := await unknown_alerts(session):
-            typer.echo(f"incomplete: {unknown}", err=True)
+            click.echo(f"incomplete: {unknown}", err=True)
         return flat_rows(firing, output, _table_cells if for_people(output) else _csv_cells)
 
     listed(where, work, output, watch)
@@ -65,22 +66,22 @@ def _csv_cells(alert: Alert) -> Cells:
 @app.command("silence")
 def alert_silence(
     where: Target,
-    name: Annotated[str, typer.Argument(help="Name of the alert, such as `SprawlLagGrowing`.")],
-    subject: Annotated[str, typer.Option("--subject", help="Only alerts about this subject, as `list` shows it.")] = "",
-    minutes: Annotated[int, typer.Option("--minutes", help="Duration. 0 ends the silence.", min=0)] = 60,
+    name: Annotated[str, Argument(help="Name of the alert, such as `SprawlLagGrowing`.")],
+    subject: Annotated[str, Option("--subject", help="Only alerts about this subject, as `list` shows it.")] = "",
+    minutes: Annotated[int, Option("--minutes", help="Duration. 0 ends the silence.", min=0)] = 60,
 ) -> None:
     """Do not send an alert to the webhook for some time. It stays in the list.
 
     Example: `sprawl-admin alert silence SprawlLagGrowing --subject billing/orders --minutes 120`
     """
     until = run(where, lambda session: silence_alert(session, name, subject, minutes))
-    typer.echo(f"{name} is no longer silenced" if until is None else f"{name} is silenced until {utc(until)}")
+    click.echo(f"{name} is no longer silenced" if until is None else f"{name} is silenced until {utc(until)}")
 
 
 @app.command("history")
 def alert_history(
     where: Target,
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
     output: OutputOption = None,
 ) -> None:
     """List when alerts started and ended, newest last.

@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
+import click
 
-from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail, wrong_usage
 from sprawl.admin.options import OutputOption, Yes, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import Session, run
@@ -16,22 +17,22 @@ from sprawl.config.named_files import read_file
 from sprawl.contract.topics import DeclaredChange
 from sprawl.operations.errors import PARTIAL, UNHEALTHY, USAGE, ClusterRefusedError
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("apply")
 def apply(
     where: Target,
     paths: Annotated[
-        list[str], typer.Argument(help="YAML files, or directories of them. - is standard input.", metavar="FILE...")
+        list[str], Argument(help="YAML files, or directories of them. - is standard input.", metavar="FILE...")
     ],
-    prune: Annotated[bool, typer.Option("--prune", help="Also remove what the files claim and do not list.")] = False,
-    check: Annotated[bool, typer.Option("--check", help="End with 7 if the cluster differs from the files.")] = False,
+    prune: Annotated[bool, Option("--prune", help="Also remove what the files claim and do not list.")] = False,
+    check: Annotated[bool, Option("--check", help="End with 7 if the cluster differs from the files.")] = False,
     allow_lockout: Annotated[
-        bool, typer.Option("--allow-lockout", help="Go on although the plan ends your own rights.")
+        bool, Option("--allow-lockout", help="Go on although the plan ends your own rights.")
     ] = False,
     strimzi_cluster: Annotated[
-        str | None, typer.Option(help="Read only the resources with this label strimzi.io/cluster.", metavar="NAME")
+        str | None, Option(help="Read only the resources with this label strimzi.io/cluster.", metavar="NAME")
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -62,13 +63,13 @@ def apply(
         if yes:
             await plan.carry_out(allow_lockout=allow_lockout)
         elif plan.lockout:
-            typer.echo(f"warning: {visible(plan.lockout)}", err=True)
+            click.echo(f"warning: {visible(plan.lockout)}", err=True)
         return changes
 
     changes = run(where, work, once=True)
-    typer.echo(_summary(changes, is_done=yes, is_whole=not files.unread), err=True)
+    click.echo(_summary(changes, is_done=yes, is_whole=not files.unread), err=True)
     if check and changes:
-        raise typer.Exit(UNHEALTHY)
+        raise CommandExit(UNHEALTHY)
 
 
 @app.command("export")
@@ -81,10 +82,10 @@ def export(where: Target) -> None:
     from sprawl.operations.declared.files import file_of
 
     state = run(where, whole_state)
-    typer.echo(file_of(state), nl=False)
+    click.echo(file_of(state), nl=False)
     _say_left_out(state.left_out)
     if state.left_out:
-        raise typer.Exit(PARTIAL)
+        raise CommandExit(PARTIAL)
 
 
 def _files_at(path: str) -> list[str]:
@@ -107,7 +108,7 @@ def _files_at(path: str) -> list[str]:
 
 def _say_left_out(parts: list[str]) -> None:
     for part in parts:
-        typer.echo(f"left out: {visible(part)}", err=True)
+        click.echo(f"left out: {visible(part)}", err=True)
 
 
 def _summary(changes: list[DeclaredChange], *, is_done: bool, is_whole: bool) -> str:

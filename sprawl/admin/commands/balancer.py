@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import Confirmed, NodeTarget, Output, OutputOption, for_people, show, show_rows
 from sprawl.admin.output import Cells
@@ -14,7 +15,7 @@ from sprawl.admin.times import utc
 from sprawl.contract.balancer import BalancerState, MadeMoves, MoveRow, NewPlan, PlanApproval
 from sprawl.operations.errors import CONFLICT, PARTIAL
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("status")
@@ -26,7 +27,7 @@ def balancer_status(where: NodeTarget, output: OutputOption = None) -> None:
     state = ask(where, "GET", "/v1/balancer", answer=BalancerState)
     plan, size = state.plan, state.size
     if state.looked_at is None and state.mode != "off":
-        typer.echo(
+        click.echo(
             "the balancer has not looked at the cluster yet: it needs two nodes, and a new controller first waits for "
             "sprawl.balancer.interval.ms. `sprawl-admin balancer plan` looks now",
             err=True,
@@ -54,7 +55,7 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
     state = ask(where, "POST", "/v1/balancer/plan", answer=BalancerState)
     plan = NewPlan(state.plan.id, state.held, state.plan.moves) if state.plan else NewPlan(None, state.held, [])
     if not plan.moves:
-        typer.echo(f"nothing is to be moved{': ' if plan.held else ''}{plan.held}", err=True)
+        click.echo(f"nothing is to be moved{': ' if plan.held else ''}{plan.held}", err=True)
         if for_people(output):
             return
     show(plan, output, plan.moves, columns=_move_cells)
@@ -63,7 +64,7 @@ def balancer_plan(where: NodeTarget, output: OutputOption = None) -> None:
 @app.command("apply")
 def balancer_apply(
     where: NodeTarget,
-    plan: Annotated[str, typer.Argument(help="Id of the plan. Default: the waiting plan.")] = "",
+    plan: Annotated[str, Argument(help="Id of the plan. Default: the waiting plan.")] = "",
     yes: Confirmed = False,
     output: OutputOption = None,
 ) -> None:
@@ -74,16 +75,16 @@ def balancer_apply(
     if not plan:
         waiting = ask(where, "GET", "/v1/balancer", answer=BalancerState).plan
         if waiting is None:
-            typer.echo("no plan waits for approval", err=True)
+            click.echo("no plan waits for approval", err=True)
             if not for_people(output):
                 show_rows([], output)
             return
         plan = waiting.id
         if not yes:
             for move in waiting.moves:
-                typer.echo(f"{move.place}: {move.reason}", err=True)
+                click.echo(f"{move.place}: {move.reason}", err=True)
     if not yes:
-        typer.confirm(f"Make the moves of plan {plan}?", abort=True)
+        click.confirm(f"Make the moves of plan {plan}?", abort=True)
     _done(ask(where, "POST", "/v1/balancer/approve", PlanApproval(plan), answer=MadeMoves), output)
 
 
@@ -94,7 +95,7 @@ def balancer_undo(where: NodeTarget, yes: Confirmed = False, output: OutputOptio
     Example: `sprawl-admin balancer undo --yes`
     """
     if not yes:
-        typer.confirm("Revert the moves of the last plan?", abort=True)
+        click.confirm("Revert the moves of the last plan?", abort=True)
     _done(ask(where, "POST", "/v1/balancer/undo", answer=MadeMoves), output)
 
 
@@ -105,7 +106,7 @@ def balancer_pause(where: NodeTarget) -> None:
     Example: `sprawl-admin balancer pause`
     """
     ask(where, "POST", "/v1/balancer/pause", answer=BalancerState)
-    typer.echo("the balancer is paused")
+    click.echo("the balancer is paused")
 
 
 @app.command("resume")
@@ -115,13 +116,13 @@ def balancer_resume(where: NodeTarget) -> None:
     Example: `sprawl-admin balancer resume`
     """
     mode = ask(where, "POST", "/v1/balancer/resume", answer=BalancerState).mode
-    typer.echo(f"the balancer is running again in mode {mode}")
+    click.echo(f"the balancer is running again in mode {mode}")
 
 
 @app.command("history")
 def balancer_history(
     where: NodeTarget,
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of latest entries.", min=1, max=1000)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1, max=1000)] = 50,
     output: OutputOption = None,
 ) -> None:
     """List past moves with reason, forecast and actual load.

@@ -6,10 +6,11 @@ import shlex
 from dataclasses import dataclass
 from typing import Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import (
     NodeTarget,
     OutputOption,
@@ -33,12 +34,10 @@ from sprawl.operations.errors import CONFLICT, USAGE, ClusterRefusedError
 from sprawl.operations.loads import client_name, costliest_clients, latency_caveat, list_loads
 from sprawl.operations.machines import brokers_on, list_brokers_with_machines
 
-app = typer.Typer()
-Id = Annotated[int, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers)]
-IdOrNone = Annotated[
-    int | None, typer.Argument(help="The broker's id.", min=0, autocompletion=completion.brokers, show_default=False)
-]
-MachineName = Annotated[str, typer.Option("--machine", help="All brokers of this machine.", metavar="NAME")]
+app = CommandSet()
+Id = Annotated[int, Argument(help="The broker's id.", min=0, complete=completion.brokers)]
+IdOrNone = Annotated[int | None, Argument(help="The broker's id.", min=0, complete=completion.brokers)]
+MachineName = Annotated[str, Option("--machine", help="All brokers of this machine.", metavar="NAME")]
 
 
 @app.command("list")
@@ -73,7 +72,7 @@ def broker_gossip(where: NodeTarget, output: OutputOption = None) -> None:
 @app.command("load")
 def broker_load(
     where: NodeTarget,
-    clients: Annotated[bool, typer.Option("--clients", help="List the costliest producers of each broker.")] = False,
+    clients: Annotated[bool, Option("--clients", help="List the costliest producers of each broker.")] = False,
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
@@ -86,9 +85,9 @@ def broker_load(
         loads = await list_loads(session)
         for load in loads:
             if load.unknown:
-                typer.echo(f"incomplete: broker {load.node} {load.unknown}", err=True)
+                click.echo(f"incomplete: broker {load.node} {load.unknown}", err=True)
             elif not clients and (caveat := latency_caveat(load)):
-                typer.echo(f"broker {load.node} is overloaded: {caveat}", err=True)
+                click.echo(f"broker {load.node} is overloaded: {caveat}", err=True)
         return loads
 
     if clients:
@@ -139,7 +138,7 @@ def broker_drain(
     where: NodeTarget,
     broker: IdOrNone = None,
     machine: MachineName = "",
-    no_wait: Annotated[bool, typer.Option("--no-wait", help="Do not wait until the broker is empty.")] = False,
+    no_wait: Annotated[bool, Option("--no-wait", help="Do not wait until the broker is empty.")] = False,
 ) -> None:
     """Move all partitions of a broker or a machine to other brokers, before you remove it.
 
@@ -153,21 +152,21 @@ def broker_drain(
     chosen = _choose(where, broker, machine)
     if no_wait:
         run(where, lambda session: drain(session, chosen.brokers, None))
-        typer.echo(f"{chosen.name}: drain started")
+        click.echo(f"{chosen.name}: drain started")
         return
     try:
         _watched(where, chosen)
     except KeyboardInterrupt:
-        typer.echo(f"{chosen.name}: the drain continues; {chosen.how_to_cancel}")
-        raise typer.Exit(1) from None
+        click.echo(f"{chosen.name}: the drain continues; {chosen.how_to_cancel}")
+        raise CommandExit(1) from None
     if deleted := run(where, lambda session: _last_copies(session, chosen)):
         fail(
             f"{chosen.name} has no partitions left, but the last copy of deleted topics: {', '.join(deleted)}. "
             "Undelete them, give them up with `topic delete --purge`, or wait until they expire. Then drain again.",
             CONFLICT,
         )
-    typer.echo(f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no replicas until `resume`")
-    typer.echo("`cluster doctor` tells whether the other machines still outlive a failure")
+    click.echo(f"{chosen.name} is empty: you can stop it, and then `unregister` it. It gets no replicas until `resume`")
+    click.echo("`cluster doctor` tells whether the other machines still outlive a failure")
 
 
 @app.command("resume")
@@ -178,9 +177,9 @@ def broker_resume(where: Target, broker: IdOrNone = None, machine: MachineName =
     """
     chosen = _choose(where, broker, machine)
     if run(where, lambda session: resume(session, chosen.brokers)):
-        typer.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
+        click.echo(f"{chosen.name}: drain cancelled, partitions return in steps")
     else:
-        typer.echo(f"{chosen.name} was not drained, and has its usual weight")
+        click.echo(f"{chosen.name} was not drained, and has its usual weight")
 
 
 @app.command("unregister")
@@ -194,7 +193,7 @@ def broker_unregister(
     chosen = _choose(where, broker, machine)
     rows = run(where, lambda session: unregister(session, chosen.brokers, execute=yes))
     show_rows(rows, output)
-    typer.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(f"{chosen.name} is unregistered" if yes else "nothing was changed; --yes does it", err=True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,7 +226,7 @@ async def _last_copies(session: Session, chosen: _ChosenBrokers) -> list[str]:
     except ClusterRefusedError as problem:
         if problem.passing:
             raise
-        typer.echo(f"{chosen.name}: not checked for the last copies of deleted topics: {problem}", err=True)
+        click.echo(f"{chosen.name}: not checked for the last copies of deleted topics: {problem}", err=True)
         return []
 
 
@@ -246,7 +245,7 @@ def _watched(where: Target, chosen: _ChosenBrokers) -> None:
             most = max(most, left)
             if obstacle and obstacle != told:
                 progress.stop()
-                typer.echo(f"{chosen.name}: the drain waits: {obstacle}; {chosen.how_to_cancel}", err=True)
+                click.echo(f"{chosen.name}: the drain waits: {obstacle}; {chosen.how_to_cancel}", err=True)
                 progress.start()
             told = obstacle
             progress.update(bar, total=most, completed=most - left, description=f"{chosen.name}: leads {led}, moved")

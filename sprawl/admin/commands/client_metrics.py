@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, show_rows
 from sprawl.admin.session import run
@@ -14,9 +15,9 @@ from sprawl.admin.target import Target
 from sprawl.operations.configs import CLIENT_METRICS, alter_settings, delete_subscription, list_subscriptions
 from sprawl.operations.errors import USAGE
 
-app = typer.Typer()
+app = CommandSet()
 
-Name = Annotated[str, typer.Argument(help="The subscription's name.", autocompletion=completion.client_metrics)]
+Name = Annotated[str, Argument(help="The subscription's name.", complete=completion.client_metrics)]
 
 
 @app.command("list")
@@ -33,14 +34,12 @@ def client_metrics_alter(
     where: Target,
     name: Name,
     metrics: Annotated[
-        str | None, typer.Option("--metrics", help="Prefixes of metric names, separated by commas; `*` for all.")
+        str | None, Option("--metrics", help="Prefixes of metric names, separated by commas; `*` for all.")
     ] = None,
-    interval: Annotated[int | None, typer.Option("--interval", help="Milliseconds between two pushes.")] = None,
+    interval: Annotated[int | None, Option("--interval", help="Milliseconds between two pushes.")] = None,
     match: Annotated[
         str | None,
-        typer.Option(
-            "--match", help="Conditions for clients, separated by commas: `client_id=app-.*`. Empty: all clients."
-        ),
+        Option("--match", help="Conditions for clients, separated by commas: `client_id=app-.*`. Empty: all clients."),
     ] = None,
     dry_run: DryRun = False,
 ) -> None:
@@ -53,7 +52,7 @@ def client_metrics_alter(
     if not changes:
         fail("Nothing to change: add --metrics, --interval or --match.", USAGE)
     run(where, lambda session: alter_settings(session, CLIENT_METRICS, name, changes, only_check=dry_run))
-    typer.echo(f"subscription {name}: " + ("would be changed" if dry_run else "changed"))
+    click.echo(f"subscription {name}: " + ("would be changed" if dry_run else "changed"))
 
 
 @app.command("delete")
@@ -64,4 +63,4 @@ def client_metrics_delete(where: Target, name: Name, yes: Yes = False, output: O
     """
     rows = run(where, lambda session: delete_subscription(session, name, execute=yes))
     show_rows(rows, output)
-    typer.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)

@@ -7,10 +7,11 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
-import typer
+import click
 from msgspec import UNSET
 
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import (
     NodeTarget,
     Output,
@@ -36,7 +37,7 @@ from sprawl.operations.doctor.secret import SECRET_CHANGED
 from sprawl.operations.errors import UNHEALTHY, USAGE
 from sprawl.operations.listings import describe_cluster
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("describe")
@@ -53,24 +54,24 @@ def cluster_doctor(
     where: NodeTarget,
     most_lag: Annotated[
         int | None,
-        typer.Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),
+        Option("--max-lag", help="Also warn about healthy groups with a larger lag.", metavar="RECORDS", min=0),
     ] = None,
-    strict: Annotated[bool, typer.Option("--strict", help="Use exit code 7 for warnings too.")] = False,
+    strict: Annotated[bool, Option("--strict", help="Use exit code 7 for warnings too.")] = False,
     wait: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--wait",
             help="For upgrade scripts: wait until all brokers answer, replicas are in sync, and the quorum is whole. "
             "Other findings do not count.",
         ),
     ] = False,
     wait_seconds: Annotated[
-        float, typer.Option("--wait-seconds", help="With --wait: the longest time to wait.", metavar="SECONDS", min=0)
+        float, Option("--wait-seconds", help="With --wait: the longest time to wait.", metavar="SECONDS", min=0)
     ] = 600.0,
     machine: Annotated[
-        str, typer.Option(help="Check only that nothing stops if this machine stops now.", metavar="NAME")
+        str, Option(help="Check only that nothing stops if this machine stops now.", metavar="NAME")
     ] = "",
-    rack: Annotated[str, typer.Option(help="The same for a rack.", metavar="NAME")] = "",
+    rack: Annotated[str, Option(help="The same for a rack.", metavar="NAME")] = "",
     output: OutputOption = None,
 ) -> None:
     """Find problems of the cluster: brokers, partitions, controller, machines, clocks, disks, lag, settings, load.
@@ -99,7 +100,7 @@ def cluster_doctor(
     else:
         show_rows(flat_rows(findings, output, _cells), output)
     if not is_well(findings, bad, checks):
-        raise typer.Exit(UNHEALTHY)
+        raise CommandExit(UNHEALTHY)
 
 
 def _cells(finding: Finding) -> Cells:
@@ -118,50 +119,48 @@ def _show(findings: Sequence[Finding], checks: Sequence[str] = CHECKS) -> None:
     """Prints a paragraph for each incident, because commands and pages must stay whole on any terminal."""
     colours = {Level.CRITICAL: "red", Level.WARNING: "yellow", Level.OK: "green"}
     for incident in incidents_of(findings):
-        typer.secho(f"{incident.level}: {visible(incident.title)}", fg=colours.get(incident.level), bold=True)
-        typer.echo(f"  {visible(incident.cause)}")
+        click.secho(f"{incident.level}: {visible(incident.title)}", fg=colours.get(incident.level), bold=True)
+        click.echo(f"  {visible(incident.cause)}")
         for effect in incident.effects:
-            typer.echo(f"  - {visible(effect)}")
-        typer.echo(f"  next: {visible(incident.remedy)}")
-        typer.echo(f"  page: {incident.docs}\n")
+            click.echo(f"  - {visible(effect)}")
+        click.echo(f"  next: {visible(incident.remedy)}")
+        click.echo(f"  page: {incident.docs}\n")
     for finding in findings:
         has_figures = finding.check in (DoctorCheck.MACHINES, DoctorCheck.LOAD, DoctorCheck.BACKUP)
         if finding.level is Level.OK and (has_figures or finding.kind == SECRET_CHANGED.name):
-            typer.echo(f"{visible(finding.title)}: {visible(finding.cause)}")
+            click.echo(f"{visible(finding.title)}: {visible(finding.cause)}")
     checked = {finding.check for finding in findings}
     not_concerned = {DoctorCheck.BACKUP} if DoctorCheck.ALERTS in checked else set()  # with HTTP: no cloud tier
     if unchecked := [check for check in checks if check not in checked | not_concerned]:
-        typer.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
+        click.echo(f"not checked, because no broker serves HTTP to this machine: {', '.join(unchecked)}")
     ailing = {finding.check for finding in findings if finding.level is not Level.OK}
     if well := [check for check in CHECKS if check in checked - ailing]:
-        typer.secho(f"ok: {', '.join(well)}", fg=colours[Level.OK])
+        click.secho(f"ok: {', '.join(well)}", fg=colours[Level.OK])
 
 
 @app.command("restore")
 def cluster_restore(
-    from_: Annotated[str, typer.Option("--from", help="The cluster's bucket: s3://... or a directory.", metavar="URL")],
+    from_: Annotated[str, Option("--from", help="The cluster's bucket: s3://... or a directory.", metavar="URL")],
     data_dir: Annotated[
         str,
-        typer.Option("--data-dir", help="The new node's data directory. It must be empty or missing.", metavar="DIR"),
+        Option("--data-dir", help="The new node's data directory. It must be empty or missing.", metavar="DIR"),
     ],
-    node_id: Annotated[int, typer.Option("--node-id", help="The new node's number.", metavar="N", min=0)] = 1,
+    node_id: Annotated[int, Option("--node-id", help="The new node's number.", metavar="N", min=0)] = 1,
     others: Annotated[
         list[str] | None,
-        typer.Option(
-            "--with-nodes", help="Nodes that will join and get replicas; may be repeated.", metavar="N[,N...]"
-        ),
+        Option("--with-nodes", help="Nodes that will join and get replicas; may be repeated.", metavar="N[,N...]"),
     ] = None,
     cluster: Annotated[
         str,
-        typer.Option(
+        Option(
             "--cluster",
             help="Id of the cluster to restore. Default: the present owner of the bucket.",
             metavar="ID",
         ),
     ] = "",
-    accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Leave out missing and damaged objects.")] = False,
+    accept_loss: Annotated[bool, Option("--accept-loss", help="Leave out missing and damaged objects.")] = False,
     newest_offsets: Annotated[
-        bool, typer.Option("--newest-offsets", help="Rewind no group, even if results of its work are lost.")
+        bool, Option("--newest-offsets", help="Rewind no group, even if results of its work are lost.")
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -199,29 +198,29 @@ def cluster_restore(
         else "nothing was changed; --yes does it"
     )
     for note in report.setting_notes:
-        typer.echo(note, err=True)
+        click.echo(note, err=True)
     if report.grown_topics:
-        typer.echo(
+        click.echo(
             f"{', '.join(report.grown_topics)}: got partitions after the backup was written. Compare their number "
             "with the former one before producers start, because further partitions without records may be missing",
             err=True,
         )
     for row in report.state:
         if row.after_restore == "lost":
-            typer.echo(f"not restored: {row.holds}{_some(row.names)}; {row.advice}", err=True)
+            click.echo(f"not restored: {row.holds}{_some(row.names)}; {row.advice}", err=True)
     split = report.split_transactions
-    typer.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
+    click.echo(f"warning: {split.message}. Next: {split.advice}", err=True)
     for line in _moment_lines(report):
-        typer.echo(line, err=True)
+        click.echo(line, err=True)
     if yes:
-        typer.echo(
+        click.echo(
             f"{request.data_dir} is the directory of one node: start it without --nodes. Its new secret is in "
             f"{request.data_dir}/{SECRET_FILE}, and counts unless --secret-file or sprawl.cluster.secret.file names "
             "another file. Machines that join need the secret that counts",
             err=True,
         )
     later = f"Records committed after {report.known_until}" if report.known_until else "Records"
-    typer.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
+    click.echo(f"{said}. {later} may be missing without being listed, and so may new topics and schemas", err=True)
 
 
 def _moment_lines(report: RestoreReport) -> Iterator[str]:

@@ -6,9 +6,10 @@ import enum
 from functools import partial
 from typing import Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, settings_in, show_rows
 from sprawl.admin.session import run
@@ -18,7 +19,7 @@ from sprawl.config.share_groups import DEAD_LETTER_QUEUE
 from sprawl.operations.configs import alter_settings, dead_letter_problem, describe_settings
 from sprawl.operations.errors import USAGE
 
-app = typer.Typer()
+app = CommandSet()
 
 
 class ResourceKind(enum.StrEnum):
@@ -29,9 +30,7 @@ class ResourceKind(enum.StrEnum):
 
 Name = Annotated[
     str,
-    typer.Argument(
-        help="Name of the topic, broker or group; '' stands for all brokers.", autocompletion=completion.named
-    ),
+    Argument(help="Name of the topic, broker or group; '' stands for all brokers.", complete=completion.named),
 ]
 
 
@@ -40,7 +39,7 @@ def config_describe(
     where: Target,
     kind: ResourceKind,
     name: Name,
-    everything: Annotated[bool, typer.Option("--all", help="Include settings with their default values.")] = False,
+    everything: Annotated[bool, Option("--all", help="Include settings with their default values.")] = False,
     output: OutputOption = None,
 ) -> None:
     """Show changed settings and their sources.
@@ -50,7 +49,7 @@ def config_describe(
     rows = run(where, lambda session: describe_settings(session, kind, name, everything=everything))
     show_rows(rows, output)
     if not rows:
-        typer.echo("all settings have their defaults; --all shows them", err=True)
+        click.echo("all settings have their defaults; --all shows them", err=True)
 
 
 @app.command("alter")
@@ -58,12 +57,10 @@ def config_alter(
     where: Target,
     kind: ResourceKind,
     name: Name,
-    settings: Annotated[
-        list[str] | None, typer.Option("--set", "-s", help="May be repeated.", metavar="KEY=VALUE")
-    ] = None,
+    settings: Annotated[list[str] | None, Option("--set", "-s", help="May be repeated.", metavar="KEY=VALUE")] = None,
     unset: Annotated[
         list[str] | None,
-        typer.Option("--unset", "-u", help="Restore the default of this setting; may be repeated.", metavar="KEY"),
+        Option("--unset", "-u", help="Restore the default of this setting; may be repeated.", metavar="KEY"),
     ] = None,
     dry_run: DryRun = False,
 ) -> None:
@@ -78,7 +75,7 @@ def config_alter(
     if kind is ResourceKind.TOPIC:
         run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
     run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run))
-    typer.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
+    click.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)
     if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):
-        typer.echo(f"warning: dead letters for the topic {queue} would be lost: {problem}", err=True)
+        click.echo(f"warning: dead letters for the topic {queue} would be lost: {problem}", err=True)

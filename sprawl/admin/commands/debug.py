@@ -5,9 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NoReturn
 
-import typer
+import click
 
 from sprawl.admin.debug_bundle import ERRORS, BundleContents, DebugBundle
+from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget
 from sprawl.admin.session import run
@@ -16,7 +17,7 @@ from sprawl.operations.errors import CONFLICT, REFUSED
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("bundle")
@@ -24,7 +25,7 @@ def debug_bundle(
     where: NodeTarget,
     file: Annotated[
         Path | None,
-        typer.Option(
+        Option(
             "--output",
             "-o",
             help="File name of the archive. Default: `TIME-bundle.zip` in this directory.",
@@ -32,7 +33,7 @@ def debug_bundle(
         ),
     ] = None,
     seconds: Annotated[
-        float, typer.Option("--max-seconds", help="Longest run time of the command.", metavar="SECONDS", min=1)
+        float, Option("--max-seconds", help="Longest run time of the command.", metavar="SECONDS", min=1)
     ] = 60.0,
 ) -> None:
     """Write an archive with settings, logs, metrics, metadata, versions and the doctor's findings.
@@ -53,9 +54,9 @@ def debug_bundle(
 
     path, bundle = run(where, work, once=True)
     _write(path, bundle.packed())
-    typer.echo(str(path))
+    click.echo(str(path))
     if bundle.missing:
-        typer.echo(
+        click.echo(
             f"{len(bundle.missing)} files are missing or incomplete; {ERRORS} in the archive has the reasons", err=True
         )
 

@@ -6,8 +6,10 @@ import json
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.errors import CommandExit
 from sprawl.admin.options import OutputOption, for_people, show_rows
 from sprawl.admin.output import all_cells, visible
 from sprawl.admin.session import run
@@ -18,15 +20,15 @@ from sprawl.operations.events import events
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
-Kinds = Annotated[list[str] | None, typer.Option("--kind", help="Only events of this kind; may be repeated.")]
+app = CommandSet()
+Kinds = Annotated[list[str] | None, Option("--kind", help="Only events of this kind; may be repeated.")]
 
 
 @app.command("list")
 def event_list(
     where: Target,
     kinds: Kinds = None,
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of latest entries.", min=1)] = 50,
     output: OutputOption = None,
 ) -> None:
     """List the latest events, newest last.
@@ -44,8 +46,8 @@ def event_list(
 def event_watch(
     where: Target,
     kinds: Kinds = None,
-    count: Annotated[int | None, typer.Option("--count", "-c", help="Largest number to print.", min=1)] = None,
-    tail: Annotated[int, typer.Option("--tail", help="Number of earlier events to print first.", min=0)] = 0,
+    count: Annotated[int | None, Option("--count", "-c", help="Largest number to print.", min=1)] = None,
+    tail: Annotated[int, Option("--tail", help="Number of earlier events to print first.", min=0)] = 0,
     output: OutputOption = None,
 ) -> None:
     """Print events as they happen: text on a terminal, otherwise one JSON object per line.
@@ -59,7 +61,7 @@ def event_watch(
         async with aclosing(events(session, last=tail, follow=True, kinds=tuple(kinds or ()))) as stream:
             async for event in stream:
                 text = "  ".join(map(visible, (event.time, event.kind, event.subject, event.reason)))
-                typer.echo(text if plain else json.dumps(all_cells(event), ensure_ascii=False))
+                click.echo(text if plain else json.dumps(all_cells(event), ensure_ascii=False))
                 shown += 1
                 if shown == count:
                     return
@@ -67,4 +69,4 @@ def event_watch(
     try:
         run(where, work, once=True)
     except KeyboardInterrupt:
-        raise typer.Exit(0) from None
+        raise CommandExit(0) from None

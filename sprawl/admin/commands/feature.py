@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import Argument, CommandSet
 from sprawl.admin.options import OutputOption, Yes, levels_in, listed, show_rows
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.operations.features import list_features, set_levels
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("list")
@@ -28,7 +29,7 @@ def feature_alter(
     where: Target,
     levels: Annotated[
         list[str] | None,
-        typer.Argument(help="New levels. Default: the highest of each feature.", metavar="[NAME=LEVEL]..."),
+        Argument(help="New levels. Default: the highest of each feature.", metavar="[NAME=LEVEL]..."),
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -40,4 +41,4 @@ def feature_alter(
     wanted = levels_in(levels or ())
     rows = run(where, lambda session: set_levels(session, wanted, execute=yes))
     show_rows(rows, output)
-    typer.echo("changed" if yes and rows else "nothing was changed" + ("; --yes does it" if rows else ""), err=True)
+    click.echo("changed" if yes and rows else "nothing was changed" + ("; --yes does it" if rows else ""), err=True)

@@ -12,10 +12,11 @@ from inspect import cleandoc
 from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
-import typer
+import click
 from msgspec import UNSET
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import NodeTarget, OutputOption, Watch, Yes, for_people, listed, show_rows, shown_again
 from sprawl.admin.output import Cells, Output, all_cells, say, show, visible
@@ -54,13 +55,13 @@ from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-Group = Annotated[str, typer.Argument(help="The group's name.", autocompletion=completion.groups_of_kind)]
+Group = Annotated[str, Argument(help="The group's name.", complete=completion.groups_of_kind)]
 
 Wait = Annotated[
     float | None,
-    typer.Option("--wait", help="End with 7 unless the group then moves within this time.", metavar="SECONDS", min=0),
+    Option("--wait", help="End with 7 unless the group then moves within this time.", metavar="SECONDS", min=0),
 ]
-LiveOption = Annotated[bool, typer.Option("--live", help="Pause the running members, move the group, and resume it.")]
+LiveOption = Annotated[bool, Option("--live", help="Pause the running members, move the group, and resume it.")]
 _REJOIN_SECONDS: Final = 60.0
 
 
@@ -70,7 +71,7 @@ class Commands:
     def __init__(self, noun: str, example: str) -> None:
         self._noun = noun
         self._share = noun == "share"
-        self.app = typer.Typer()
+        self.app = CommandSet()
         verbs: dict[str, Callable[..., None]] = {
             "list": self.list_all,
             "describe": self.describe,
@@ -97,7 +98,7 @@ class Commands:
         self,
         where: NodeTarget,
         group: Group,
-        members: Annotated[bool, typer.Option("--members", help="Show the members and their partitions.")] = False,
+        members: Annotated[bool, Option("--members", help="Show the members and their partitions.")] = False,
         output: OutputOption = None,
         watch: Watch = None,
     ) -> None:
@@ -128,15 +129,15 @@ class Commands:
                 if command not in (step or ""):
                     say(f"  cure: {visible(command)}")
         if group.unjudged:
-            typer.echo(f"no verdict: {visible(group.unjudged)}", err=True)
+            click.echo(f"no verdict: {visible(group.unjudged)}", err=True)
 
     def delete(
         self,
         where: Target,
-        groups: Annotated[list[str], typer.Argument(autocompletion=completion.groups_of_kind)],
+        groups: Annotated[list[str], Argument(complete=completion.groups_of_kind)],
         topics: Annotated[
             list[str] | None,
-            typer.Option("--topic", help="Delete only the offsets of this topic; may be repeated."),
+            Option("--topic", help="Delete only the offsets of this topic; may be repeated."),
         ] = None,
         yes: Yes = False,
     ) -> None:
@@ -147,14 +148,14 @@ class Commands:
         names = ", ".join(groups)
         what = f"where {names} had read to in {', '.join(topics)}" if topics else f"{names}, and how far they had read"
         if not yes:
-            typer.echo(f"would delete {what}; --yes does it", err=True)
+            click.echo(f"would delete {what}; --yes does it", err=True)
             return
 
         if topics:
             run(where, lambda session: forget_topics(session, groups, topics, share=self._share))
         else:
             run(where, lambda session: delete_groups(session, groups))
-        typer.echo(f"deleted {what}")
+        click.echo(f"deleted {what}")
 
     def seek(
         self,
@@ -162,28 +163,28 @@ class Commands:
         group: Group,
         topics: Annotated[
             list[str] | None,
-            typer.Option(
+            Option(
                 "--topic",
                 help="Only this topic, or `orders:0,2` for some of its partitions; may be repeated.",
-                autocompletion=completion.topics,
+                complete=completion.topics,
             ),
         ] = None,
-        earliest: Annotated[bool, typer.Option("--to-earliest", help="To the oldest record.")] = False,
-        latest: Annotated[bool, typer.Option("--to-latest", help="After the newest record.")] = False,
-        offset: Annotated[int | None, typer.Option("--to-offset", help="To this offset.", min=0)] = None,
+        earliest: Annotated[bool, Option("--to-earliest", help="To the oldest record.")] = False,
+        latest: Annotated[bool, Option("--to-latest", help="After the newest record.")] = False,
+        offset: Annotated[int | None, Option("--to-offset", help="To this offset.", min=0)] = None,
         moment: Annotated[
             str | None,
-            typer.Option(
+            Option(
                 "--to-datetime",
                 help="To the first record at or after this time. Local time, or UTC with a Z.",
                 metavar="TIME",
             ),
         ] = None,
         by: Annotated[
-            int | None, typer.Option("--by", help="Forward by this number of records, or back if negative.")
+            int | None, Option("--by", help="Forward by this number of records, or back if negative.")
         ] = None,
         undo: Annotated[
-            bool, typer.Option("--undo", help="To the offsets before the last seek. Not for share groups.")
+            bool, Option("--undo", help="To the offsets before the last seek. Not for share groups.")
         ] = False,
         live: LiveOption = False,
         yes: Yes = False,
@@ -216,7 +217,7 @@ class Commands:
 
         show_rows(run(where, work, once=yes and (undo or live)), output)  # a second run would move the group again
         unchanged = "nothing was changed; --yes does it" + (f", and {LIVE_EFFECT}" if live else "")
-        typer.echo(f"{group} has new offsets" if yes else unchanged, err=True)
+        click.echo(f"{group} has new offsets" if yes else unchanged, err=True)
 
     def pause(
         self,
@@ -224,12 +225,12 @@ class Commands:
         group: Group,
         length: Annotated[
             str | None,
-            typer.Option("--for", help="Resume by itself after this time, such as 30m or 2h.", metavar="TIME"),
+            Option("--for", help="Resume by itself after this time, such as 30m or 2h.", metavar="TIME"),
         ] = None,
-        reason: Annotated[str, typer.Option("--reason", help="Shown in the verdict and the event.")] = "",
+        reason: Annotated[str, Option("--reason", help="Shown in the verdict and the event.")] = "",
         wait: Annotated[
             float,
-            typer.Option("--wait", help="End with 7 if a member has partitions for longer.", metavar="SECONDS", min=0),
+            Option("--wait", help="End with 7 if a member has partitions for longer.", metavar="SECONDS", min=0),
         ] = RELEASE_SECONDS,
     ) -> None:
         """Take all partitions from the running members, until `{noun} resume`.
@@ -254,9 +255,9 @@ class Commands:
         members = f"members: {status.members}, all without partitions"
         if not status.members:
             members = "it has no members now; consumers that call assign() are not paused"
-        typer.echo(visible(f"{group} is {status.pause}; {members}"))
+        click.echo(visible(f"{group} is {status.pause}; {members}"))
         if warning := warning_of_skips(status):
-            typer.echo(f"warning: {visible(warning)}", err=True)
+            click.echo(f"warning: {visible(warning)}", err=True)
 
     def resume(self, where: NodeTarget, group: Group) -> None:
         """Give the members of a paused group their partitions again.
@@ -264,7 +265,7 @@ class Commands:
         Example: `sprawl-admin {noun} resume {example}`
         """
         was_paused = run(where, lambda session: GroupControl.over_http(session, group).resume(), once=True)
-        typer.echo(f"{group} resumes" if was_paused else f"{group} was not paused")
+        click.echo(f"{group} resumes" if was_paused else f"{group} was not paused")
 
 
 def _lag_cells(row: ConsumedPartition | SharedPartition) -> Cells:
@@ -310,7 +311,7 @@ def group_rebalance(
     where: NodeTarget,
     group: Group,
     member: Annotated[
-        str | None, typer.Option("--member", help="Remove this member, so that it must join again.", metavar="ID")
+        str | None, Option("--member", help="Remove this member, so that it must join again.", metavar="ID")
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -325,7 +326,7 @@ def group_rebalance(
     body = RebalanceOptions(UNSET if member is None else member, plan=not yes)
     members = ask(where, "POST", f"/v1/groups/{quote(group, safe='')}/rebalances", body, answer=list[RebalanceMember])
     show_rows(members, output)
-    typer.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(f"{group} is rebalancing" if yes else "nothing was changed; --yes does it", err=True)
 
 
 @GROUPS.app.command("cure")
@@ -333,13 +334,13 @@ def group_cure(
     where: NodeTarget,
     group: Group,
     kind: CureKind,
-    topic: Annotated[str, typer.Option("--topic", help="The verdict's topic.", autocompletion=completion.topics)],
+    topic: Annotated[str, Option("--topic", help="The verdict's topic.", complete=completion.topics)],
     partition: Annotated[
-        int | None, typer.Option("--partition", help="For rejoin: the partition that stands still.", min=0)
+        int | None, Option("--partition", help="For rejoin: the partition that stands still.", min=0)
     ] = None,
     skipped: Annotated[
         list[str] | None,
-        typer.Option("--skipped", help="For rewind: offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
+        Option("--skipped", help="For rewind: offsets; may be repeated.", metavar="PARTITION@FIRST-LAST"),
     ] = None,
     live: LiveOption = False,
     wait: Wait = None,
@@ -362,9 +363,9 @@ def group_cure(
     if plan.partitions or not for_people(output):
         show(plan, output, plan.partitions, facts={})
     if not yes:
-        typer.echo(f"nothing was changed; {visible(plan.obstacle or '--yes does it')}", err=True)
+        click.echo(f"nothing was changed; {visible(plan.obstacle or '--yes does it')}", err=True)
     elif kind is CureKind.KEEP:
-        typer.echo(f"{topic} keeps the unread records of {group}", err=True)
+        click.echo(f"{topic} keeps the unread records of {group}", err=True)
     else:
         cured = [row for row in plan.partitions if row.topic == topic and partition in (None, row.partition)]
         seconds = _REJOIN_SECONDS if wait is None and kind is CureKind.REJOIN else wait
@@ -380,27 +381,25 @@ def _skipped_offsets(text: str) -> SkippedOffsets:
 
 def _check_moving(where: Target, group: str, offsets: dict[Partition, int], seconds: float | None) -> None:
     if not seconds:
-        typer.echo(f"done; once its consumers run, `group describe` shows whether {group} moves", err=True)
+        click.echo(f"done; once its consumers run, `group describe` shows whether {group} moves", err=True)
         return
-    typer.echo(f"done; waiting up to {seconds:g} s for {group} to move", err=True)
+    click.echo(f"done; waiting up to {seconds:g} s for {group} to move", err=True)
     run(where, lambda session: until_moving(session, group, offsets, seconds))
-    typer.echo(f"{group} moves", err=True)
+    click.echo(f"{group} moves", err=True)
 
 
 @GROUPS.app.command("skip")
 def group_skip(
     where: NodeTarget,
     group: Group,
-    place: Annotated[str, typer.Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
-    count: Annotated[int, typer.Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
+    place: Annotated[str, Argument(help="Topic and partition, such as `orders:0`.", metavar="TOPIC:PARTITION")],
+    count: Annotated[int, Option("--count", help="Number of records.", min=1, max=MOST_SKIPPED)] = 1,
     offset: Annotated[
-        int | None, typer.Option("--offset", help="The record that fails, as the consumer's log names it.", min=0)
+        int | None, Option("--offset", help="The record that fails, as the consumer's log names it.", min=0)
     ] = None,
     letters: Annotated[
         str | None,
-        typer.Option(
-            "--dead-letter-topic", help="Copy the records to this topic first.", autocompletion=completion.topics
-        ),
+        Option("--dead-letter-topic", help="Copy the records to this topic first.", complete=completion.topics),
     ] = None,
     live: LiveOption = False,
     wait: Wait = None,
@@ -425,10 +424,10 @@ def group_skip(
     show_rows(rows, output)
     if offset is None:
         doubt = f"offset {rows[0].offset} follows the last commit, but a later record may be the one that fails"
-        typer.echo(f"warning: {doubt}; --offset names that record", err=True)
+        click.echo(f"warning: {doubt}; --offset names that record", err=True)
     done = f"{group} goes on behind these records; `group seek --undo` moves it back"
     step = f"--yes does it, and {LIVE_EFFECT}" if live else f"{STOP_FIRST}. Then --yes does it"
-    typer.echo(done if yes else f"nothing was changed; {step}", err=True)
+    click.echo(done if yes else f"nothing was changed; {step}", err=True)
     if yes:
         _check_moving(where, group, {(row.topic, row.partition): row.offset + 1 for row in rows}, wait)
 
@@ -438,11 +437,9 @@ def share_deliveries(
     where: NodeTarget,
     group: Group,
     waiting: Annotated[
-        bool, typer.Option("--waiting", help="List the records that wait for their key or pause, and why.")
+        bool, Option("--waiting", help="List the records that wait for their key or pause, and why.")
     ] = False,
-    limit: Annotated[
-        int, typer.Option(help="With --waiting: the oldest records of each partition.", min=1, max=1000)
-    ] = 100,
+    limit: Annotated[int, Option(help="With --waiting: the oldest records of each partition.", min=1, max=1000)] = 100,
     output: OutputOption = None,
 ) -> None:
     """List the records that consumers have at the moment, by partition, with the oldest delivery and the delivery

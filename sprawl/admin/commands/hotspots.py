@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import typer
-
+from sprawl.admin.declarations import CommandSet
 from sprawl.admin.options import NodeTarget, OutputOption, for_people, show
 from sprawl.admin.output import print_table, say, visible
 from sprawl.admin.session import ask
 from sprawl.contract.hotspots import ClusterHotspots
 from sprawl.operations.hotspots import HOTSPOTS_ROUTE, cause_notes, closing_notes, course_chart, hotspot_cells
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("hotspots")

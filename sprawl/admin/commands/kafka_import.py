@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail, fail_by
 from sprawl.admin.kafka_logs import look_into
 from sprawl.admin.options import (
@@ -14,7 +15,6 @@ from sprawl.admin.options import (
     Bootstrap,
     OutputOption,
     Timeout,
-    Yes,
     byte_progress,
     numbers_in,
     settings_in,
@@ -29,32 +29,30 @@ from sprawl.operations.errors import USAGE, ClusterRefusedError
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("import")
 def topic_import(
     directories: Annotated[
         list[Path],
-        typer.Option(
+        Option(
             "--kafka-log-dir",
             help="A partition's directory (orders-0), or one of Kafka's log.dirs; may be repeated.",
             metavar="DIR",
         ),
     ],
     topics: Annotated[
-        list[str] | None, typer.Option("--topic", help="Only this topic; may be repeated. Default: all.")
+        list[str] | None, Option("--topic", help="Only this topic; may be repeated. Default: all.")
     ] = None,
-    to: Annotated[
-        str | None, typer.Option("--to", help="Name of the topic in this cluster. Default: the same.")
-    ] = None,
+    to: Annotated[str | None, Option("--to", help="Name of the topic in this cluster. Default: the same.")] = None,
     partitions: Annotated[
         list[str] | None,
-        typer.Option("--partitions", help="Only these partitions; may be repeated. Default: all.", metavar="N[,N...]"),
+        Option("--partitions", help="Only these partitions; may be repeated. Default: all.", metavar="N[,N...]"),
     ] = None,
     count: Annotated[
         int | None,
-        typer.Option(
+        Option(
             "--of",
             help="Number of partitions of a new topic. Default: the number found.",
             metavar="N",
@@ -62,18 +60,18 @@ def topic_import(
         ),
     ] = None,
     replicas: Annotated[
-        int, typer.Option("--replicas", "-r", help="Replicas of a new topic; -1: the broker's default.", metavar="N")
+        int, Option("--replicas", "-r", help="Replicas of a new topic; -1: the broker's default.", metavar="N")
     ] = -1,
     settings: Annotated[
         list[str] | None,
-        typer.Option("--set", "-s", help="Setting of a new topic; may be repeated.", metavar="KEY=VALUE"),
+        Option("--set", "-s", help="Setting of a new topic; may be repeated.", metavar="KEY=VALUE"),
     ] = None,
-    accept_loss: Annotated[bool, typer.Option("--accept-loss", help="Import damaged logs up to the damage.")] = False,
+    accept_loss: Annotated[bool, Option("--accept-loss", help="Import damaged logs up to the damage.")] = False,
     skip_existing: Annotated[
-        bool, typer.Option("--skip-existing", help="Leave out topics that have other records already.")
+        bool, Option("--skip-existing", help="Leave out topics that have other records already.")
     ] = False,
-    yes: Yes = False,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Only show the plan, as without --yes.")] = False,
+    yes: Annotated[bool, Option("--yes", "-y", "--execute", help="Import the records.")] = False,
+    dry_run: Annotated[bool, Option("--dry-run", help="Only show the plan, as without --yes.")] = False,
     bootstrap: Bootstrap = LOCAL,
     output: OutputOption = None,
     timeout: Timeout = 30.0,
@@ -112,7 +110,7 @@ def topic_import(
         rows, groups = run(target(bootstrap, timeout), work, once=True)
     show_rows(rows, output)
     if groups:
-        typer.echo(f"offsets of groups: {', '.join(groups)}", err=True)
+        click.echo(f"offsets of groups: {', '.join(groups)}", err=True)
     if found.passed_over:
-        typer.echo(f"skipped: {', '.join(found.passed_over)}", err=True)
-    typer.echo("imported" if yes else "nothing was changed; --yes does it", err=True)
+        click.echo(f"skipped: {', '.join(found.passed_over)}", err=True)
+    click.echo("imported" if yes else "nothing was changed; --yes does it", err=True)

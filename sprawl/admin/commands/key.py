@@ -6,11 +6,12 @@ import re
 from base64 import b64encode
 from typing import Annotated, Final
 
-import typer
+import click
 
 from sprawl.admin.command_line import bytes_of
 from sprawl.admin.commands.record import Separator, Topic, reader_of, schemas_for
-from sprawl.admin.errors import fail, wrong_usage
+from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail, wrong_usage
 from sprawl.admin.options import LOCAL, Bootstrap, Http, OutputOption, Timeout, Yes, for_people, show_rows, target
 from sprawl.admin.output import Cells, all_cells, visible
 from sprawl.admin.schema_settings import RegistryOption, registry_for
@@ -24,7 +25,7 @@ from sprawl.operations.record_reading import refusal_for
 from sprawl.reading.left_out import LeftOut
 from sprawl.schemas.exact_json import bytes_of_json
 
-app: Final = typer.Typer()
+app: Final = CommandSet()
 _CHECKED: Final = {
     True: ("values of the key are still stored", UNHEALTHY),
     None: ("no value of the key was found, but not all copies were searched", PARTIAL),
@@ -35,13 +36,13 @@ _CHECKED: Final = {
 @app.command("get")
 def topic_get(
     topic: Topic,
-    key: Annotated[str, typer.Argument(show_default=False)],
-    history: Annotated[bool, typer.Option("--history", help="Print older records, too, the newest first.")] = False,
-    count: Annotated[int, typer.Option("--count", "-c", help="Most records of the history.", min=1)] = 10_000,
-    is_base64: Annotated[bool, typer.Option("--base64", help="KEY is the key's bytes in base64.")] = False,
+    key: str,
+    history: Annotated[bool, Option("--history", help="Print older records, too, the newest first.")] = False,
+    count: Annotated[int, Option("--count", "-c", help="Most records of the history.", min=1)] = 10_000,
+    is_base64: Annotated[bool, Option("--base64", help="KEY is the key's bytes in base64.")] = False,
     shape: Annotated[
         LineFormat | None,
-        typer.Option("--format", "-f", help="As for `topic consume`.", show_default="value, or json for --history"),
+        Option("--format", "-f", help="As for `topic consume`.", show_default="value, or json for --history"),
     ] = None,
     separator: Separator = "\t",
     registry: RegistryOption = None,
@@ -75,22 +76,22 @@ def topic_get(
             stored, _ = await KeySurvey(session, reader, wanted).stored()
             if live := ", ".join(str(form.partition) for form in stored if form.is_live):
                 step = "`topic erase` removes them"
-                typer.echo(f"Warning: partitions {live} keep older values without a tombstone: {step}.", err=True)
+                click.echo(f"Warning: partitions {live} keep older values without a tombstone: {step}.", err=True)
         return result, lines
 
     result, lines = run(target(bootstrap, timeout), work)
     gaps = list(result.gaps(topic))
     for gap in gaps:
-        typer.echo(f"Warning: {gap}.", err=True)
+        click.echo(f"Warning: {gap}.", err=True)
     if result.held_back:
         partitions = ", ".join(map(str, result.held_back))
-        typer.echo(f"Warning: records behind an open transaction were not searched: partitions {partitions}.", err=True)
+        click.echo(f"Warning: records behind an open transaction were not searched: partitions {partitions}.", err=True)
     if result.has_more:
-        typer.echo(f"There are more than these {count} records: use --count.", err=True)
+        click.echo(f"There are more than these {count} records: use --count.", err=True)
     for line in lines:
-        typer.echo(line)
+        click.echo(line)
     if gaps:
-        raise typer.Exit(PARTIAL)
+        raise CommandExit(PARTIAL)
     if not result.records:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
     if not lines:
@@ -101,11 +102,9 @@ def topic_get(
 @app.command("erase")
 def topic_erase(
     topic: Topic,
-    key: Annotated[str, typer.Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
-    is_base64: Annotated[bool, typer.Option("--base64", help="The key is given as its bytes in base64.")] = False,
-    check: Annotated[
-        bool, typer.Option("--check", help="Search all copies; end with 7 while one has a value.")
-    ] = False,
+    key: Annotated[str, Option("--key", "-k", help="If keys have a schema, it may be JSON.", show_default=False)],
+    is_base64: Annotated[bool, Option("--base64", help="The key is given as its bytes in base64.")] = False,
+    check: Annotated[bool, Option("--check", help="Search all copies; end with 7 while one has a value.")] = False,
     yes: Yes = False,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -136,19 +135,19 @@ def topic_erase(
     if erasure.copies or not for_people(output):
         show_rows(erasure.copies, output, columns=_copy_cells)
     for warning in (*erasure.gaps, *erasure.notes):
-        typer.echo(f"Warning: {warning}.", err=True)
+        click.echo(f"Warning: {warning}.", err=True)
     if check:
         verdict, code = _CHECKED[erasure.readable]
         if not erasure.copies and not is_base64 and (hint := _hint(key)):
-            typer.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
-        typer.echo(verdict, err=True)
-        raise typer.Exit(code)
+            click.echo(f"Warning: {topic} has no tombstone of this key either.{hint}", err=True)
+        click.echo(verdict, err=True)
+        raise CommandExit(code)
     if erasure.gaps:
         fail("the key may have further records: repeat the command later.", PARTIAL)
     if not erasure.copies:
         fail(f"{topic} has no record with the key {visible(key)}.{'' if is_base64 else _hint(key)}", NOT_FOUND)
     done = "the tombstones are written; --check tells when compaction has removed the values"
-    typer.echo(done if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(done if yes else "nothing was changed; --yes does it", err=True)
 
 
 def _copy_cells(copy: KeyCopy) -> Cells:

@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Annotated, Final
 from urllib.parse import quote
 
-import typer
+import click
 from msgspec import UNSET
 from msgspec.structs import asdict
 
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import NodeTarget, OutputOption, Yes, for_people, report, settings_in, show, show_rows
 from sprawl.admin.output import Cells, flat_rows, say, visible
 from sprawl.admin.session import ask
@@ -56,14 +57,14 @@ _QUIET_SECONDS: Final = 10.0
 _SHOWN_FINDINGS: Final = 10
 _PEM: Final = "-----BEGIN"
 
-app = typer.Typer()
-Name = Annotated[str, typer.Argument(help="Name of the link.")]
+app = CommandSet()
+Name = Annotated[str, Argument(help="Name of the link.")]
 Settings = Annotated[
-    list[str] | None, typer.Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
+    list[str] | None, Option("--set", "-s", help="A setting of the link; may be repeated.", metavar="KEY=VALUE")
 ]
-Topics = Annotated[str, typer.Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
-Force = Annotated[bool, typer.Option("--force", help="Also if findings of `link verify` stop this step.")]
-Everything = Annotated[bool, typer.Option("--all", help="All topics of the link.")]
+Topics = Annotated[str, Option("--topics", help="Names of topics.", metavar="TOPIC[,...]")]
+Force = Annotated[bool, Option("--force", help="Also if findings of `link verify` stop this step.")]
+Everything = Annotated[bool, Option("--all", help="All topics of the link.")]
 
 
 @app.command("create")
@@ -72,17 +73,17 @@ def link_create(
     name: Name,
     source: Annotated[
         str,
-        typer.Option(
+        Option(
             "--from",
             help="Brokers of the cluster to follow, or the properties file of a client, with its TLS and login.",
             metavar="HOST:PORT[,...]|FILE",
         ),
     ],
     topics: Annotated[
-        str, typer.Option("--topics", help="Regular expressions for topic names.", metavar="PATTERN[,...]")
+        str, Option("--topics", help="Regular expressions for topic names.", metavar="PATTERN[,...]")
     ] = "",
     exclude: Annotated[
-        str, typer.Option("--exclude", help="The same for topics to leave out.", metavar="PATTERN[,...]")
+        str, Option("--exclude", help="The same for topics to leave out.", metavar="PATTERN[,...]")
     ] = "",
     settings: Settings = None,
     yes: Yes = False,
@@ -103,8 +104,8 @@ def link_create(
         return
     plan = ask(where, "POST", "/v1/links", body, _PATIENCE, answer=LinkPlan)
     show_rows(plan.topics, output)
-    typer.echo(plan.summary, err=True)
-    typer.echo(plan.problem or "nothing is followed yet; --yes does it", err=True)
+    click.echo(plan.summary, err=True)
+    click.echo(plan.problem or "nothing is followed yet; --yes does it", err=True)
 
 
 def _source(typed: str) -> dict[str, str]:
@@ -194,14 +195,14 @@ def _narrow_cells(mirror: MirrorProgress) -> Cells:
 def link_verify(
     where: NodeTarget,
     name: Name,
-    topics: Annotated[str, typer.Option("--topics", help="Only these topics.", metavar="TOPIC[,...]")] = "",
-    quick: Annotated[bool, typer.Option("--quick", help="Compare only the last records of each partition.")] = False,
+    topics: Annotated[str, Option("--topics", help="Only these topics.", metavar="TOPIC[,...]")] = "",
+    quick: Annotated[bool, Option("--quick", help="Compare only the last records of each partition.")] = False,
     accept_gaps: Annotated[
-        bool, typer.Option("--accept-gaps", help="Forget the records that expired before they were copied.")
+        bool, Option("--accept-gaps", help="Forget the records that expired before they were copied.")
     ] = False,
     accept: Annotated[
         list[str] | None,
-        typer.Option("--accept", help="Accept a finding whose remedy allows that; may be repeated.", metavar="SUBJECT"),
+        Option("--accept", help="Accept a finding whose remedy allows that; may be repeated.", metavar="SUBJECT"),
     ] = None,
     output: OutputOption = None,
 ) -> None:
@@ -228,7 +229,7 @@ def link_verify(
     else:
         show(with_fields(result, findings=findings), output, flat_rows(findings, output, _finding_cells))
     if any(finding.matters for finding in findings):
-        raise typer.Exit(UNHEALTHY)
+        raise CommandExit(UNHEALTHY)
 
 
 def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationReport:
@@ -238,7 +239,7 @@ def _verify(where: NodeTarget, name: str, body: TopicsToVerify) -> VerificationR
 def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: VerificationReport) -> VerificationReport:
     """Compares the unread records. Returns the inventory with their findings: a new one if that has taken long."""
     if resumed := inventory.resumed_offsets:
-        typer.echo(f"an interrupted run has compared {resumed:,} offsets; this one goes on from there", err=True)
+        click.echo(f"an interrupted run has compared {resumed:,} offsets; this one goes on from there", err=True)
     unread = inventory.unread
     total = _offsets_in(unread)
     began = reported = time.monotonic()
@@ -253,7 +254,7 @@ def _compare_all(where: NodeTarget, name: str, topics: list[str], inventory: Ver
         now = time.monotonic()
         if unread and now - reported >= _QUIET_SECONDS:
             reported = now
-            typer.echo(_progress(total, _offsets_in(unread), now - began), err=True)
+            click.echo(_progress(total, _offsets_in(unread), now - began), err=True)
     if time.monotonic() - began >= _QUIET_SECONDS:
         inventory = _verify(where, name, TopicsToVerify(topics))
     findings = inventory.findings + [finding for finding in findings if finding not in inventory.findings]
@@ -297,11 +298,11 @@ def link_alter(
     where: NodeTarget,
     name: Name,
     source: Annotated[
-        str, typer.Option("--from", help="Other brokers, or another properties file.", metavar="HOST:PORT[,...]|FILE")
+        str, Option("--from", help="Other brokers, or another properties file.", metavar="HOST:PORT[,...]|FILE")
     ] = "",
     settings: Settings = None,
     unset: Annotated[
-        list[str] | None, typer.Option("--unset", help="Restore the default; may be repeated.", metavar="KEY")
+        list[str] | None, Option("--unset", help="Restore the default; may be repeated.", metavar="KEY")
     ] = None,
 ) -> None:
     """Change settings of a link.
@@ -312,7 +313,7 @@ def link_alter(
     if not wanted:
         fail("Nothing to change: add --from, --set KEY=VALUE or --unset KEY.", USAGE)
     ask(where, "PATCH", _path(name), LinkChanges(wanted), answer=object)
-    typer.echo(f"changed {', '.join(wanted)} of the link {name}")
+    click.echo(f"changed {', '.join(wanted)} of the link {name}")
 
 
 @app.command("pause")
@@ -322,7 +323,7 @@ def link_pause(where: NodeTarget, name: Name) -> None:
     Example: `sprawl-admin link pause old`
     """
     ask(where, "POST", f"{_path(name)}/pause", LinkPause(), answer=object)
-    typer.echo(f"the link {name} is paused")
+    click.echo(f"the link {name} is paused")
 
 
 @app.command("resume")
@@ -332,7 +333,7 @@ def link_resume(where: NodeTarget, name: Name) -> None:
     Example: `sprawl-admin link resume old`
     """
     ask(where, "POST", f"{_path(name)}/resume", LinkPause(), answer=object)
-    typer.echo(f"the link {name} copies again")
+    click.echo(f"the link {name} copies again")
 
 
 def _chosen_topics(topics: str, everything: bool) -> list[str]:
@@ -349,21 +350,21 @@ def _change(
     rows = ask(where, "POST", f"{_path(name)}/{action}", body, 2 * _PATIENCE, answer=list[TopicOutcome])
     show_rows([TopicOutcome(row.topic, row.problem, row.note) for row in rows], output)
     for warning in {row.elsewhere for row in rows} - {UNSET}:
-        typer.echo(f"warning: {visible(warning)}", err=True)
+        click.echo(f"warning: {visible(warning)}", err=True)
     if body.plan:
-        typer.echo("nothing was changed; --yes does it", err=True)
+        click.echo("nothing was changed; --yes does it", err=True)
     elif any(row.problem for row in rows):
         fail("See the problems of these topics.", PARTIAL)
     else:
-        typer.echo(f"done; `sprawl-admin link describe {name}` shows the next step", err=not for_people(output))
+        click.echo(f"done; `sprawl-admin link describe {name}` shows the next step", err=not for_people(output))
 
 
 @app.command("refresh")
 def link_refresh(
     where: NodeTarget,
     name: Name,
-    topics: Annotated[str, typer.Option("--topics", help="Topics to copy anew.", metavar="TOPIC[,...]")],
-    force: Annotated[bool, typer.Option("--force", help="Also topics whose home is here, and last copies.")] = False,
+    topics: Annotated[str, Option("--topics", help="Topics to copy anew.", metavar="TOPIC[,...]")],
+    force: Annotated[bool, Option("--force", help="Also topics whose home is here, and last copies.")] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -383,7 +384,7 @@ def link_promote(
     everything: Everything = False,
     quiet: Annotated[
         int,
-        typer.Option(
+        Option(
             "--quiet",
             help="Seconds for which no record may have come to the source directly.",
             metavar="SECONDS",
@@ -392,7 +393,7 @@ def link_promote(
     ] = 60,
     force: Annotated[
         bool,
-        typer.Option("--force", help="Abort open transactions; accept stale topics, equal producer ids and findings."),
+        Option("--force", help="Abort open transactions; accept stale topics, equal producer ids and findings."),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -452,14 +453,14 @@ def link_delete(
     link = ask(where, "GET", path, answer=LinkDetails)
     for finding in link.findings or ():
         if finding.matters or MoveStep.DELETE in finding.stops:
-            typer.echo(f"warning: {visible(str(finding))}", err=True)
+            click.echo(f"warning: {visible(str(finding))}", err=True)
     following = [topic.topic for topic in link.topics if not topic.stopped]
     if following and link.promoted:
         warning = f"not promoted, and without the link they get no new records: {some_names(following)}"
-        typer.echo(f"warning: {visible(warning)}", err=True)
+        click.echo(f"warning: {visible(warning)}", err=True)
     if not yes:
         show_rows(link.topics, output)
-        typer.echo("the link is still there; --yes deletes it", err=True)
+        click.echo("the link is still there; --yes deletes it", err=True)
         return
     ask(where, "DELETE", f"{path}?force=true" if force else path, least_seconds=2 * _PATIENCE, answer=object)
     report(f"deleted the link {name}; its topics stay as read-only copies", [LinkName(name)], output)

@@ -6,9 +6,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Annotated
 from urllib.parse import quote
 
-import typer
+import click
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import (
     Confirmed,
@@ -35,10 +36,10 @@ from sprawl.operations.partitions import describe_partition, elect, list_partiti
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
-Topic = Annotated[str, typer.Argument(autocompletion=completion.topics)]
-Partition = Annotated[int, typer.Argument(min=0)]
+Topic = Annotated[str, Argument(complete=completion.topics)]
+Partition = Annotated[int, Argument(min=0)]
 
 
 @app.command("list")
@@ -46,14 +47,14 @@ def partition_list(
     where: Target,
     topics: Annotated[
         list[str] | None,
-        typer.Argument(help="Only these topics.", autocompletion=completion.topics),
+        Argument(help="Only these topics.", complete=completion.topics),
     ] = None,
     under_replicated: Annotated[
-        bool, typer.Option("--under-replicated", help="Only partitions with replicas out of sync.")
+        bool, Option("--under-replicated", help="Only partitions with replicas out of sync.")
     ] = False,
-    offline: Annotated[bool, typer.Option("--offline", help="Only partitions without a leader.")] = False,
+    offline: Annotated[bool, Option("--offline", help="Only partitions without a leader.")] = False,
     broker: Annotated[
-        int | None, typer.Option("--broker", help="Only partitions with a replica on this broker.", min=0)
+        int | None, Option("--broker", help="Only partitions with a replica on this broker.", min=0)
     ] = None,
     output: OutputOption = None,
     watch: Watch = None,
@@ -93,7 +94,7 @@ def partition_segments(where: NodeTarget, topic: Topic, partition: Partition, ou
 def partition_load(
     where: NodeTarget,
     limit: Annotated[
-        int, typer.Option("--limit", "-n", help="Number of partitions, the busiest first.", min=1, max=1000)
+        int, Option("--limit", "-n", help="Number of partitions, the busiest first.", min=1, max=1000)
     ] = 20,
     output: OutputOption = None,
 ) -> None:
@@ -106,7 +107,7 @@ def partition_load(
     """
     forecast = ask(where, "GET", f"/v1/forecast?limit={limit}", answer=ClusterForecast)
     if forecast.at is None:
-        typer.echo(forecast.why, err=True)
+        click.echo(forecast.why, err=True)
     rows = []
     for busy in forecast.partitions:
         traffic = busy.bytes_in, busy.bytes_out, busy.requests_in, busy.requests_out
@@ -121,9 +122,9 @@ def partition_move(
     partition: Partition,
     to: Annotated[
         list[str] | None,
-        typer.Option("--to", help="The new brokers, the preferred leader first; may be repeated.", metavar="ID,..."),
+        Option("--to", help="The new brokers, the preferred leader first; may be repeated.", metavar="ID,..."),
     ] = None,
-    cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the present move.")] = False,
+    cancel: Annotated[bool, Option("--cancel", help="Cancel the present move.")] = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -152,7 +153,7 @@ def partition_move(
 
     show_rows(run(where, work), output)
     moving = f"{topic}-{partition} is moving to {','.join(map(str, brokers))}"
-    typer.echo(moving if yes else "nothing was changed; --yes does it", err=True)
+    click.echo(moving if yes else "nothing was changed; --yes does it", err=True)
 
 
 @app.command("moves")
@@ -169,12 +170,12 @@ def partition_elect(
     where: Target,
     topic: Annotated[
         str | None,
-        typer.Argument(help="Default: all partitions of all topics.", autocompletion=completion.topics),
+        Argument(help="Default: all partitions of all topics.", complete=completion.topics),
     ] = None,
-    partition: Annotated[int | None, typer.Argument(min=0)] = None,
+    partition: Annotated[int | None, Argument(min=0)] = None,
     unclean: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--unclean", help="Allow any active replica to lead a partition without a leader. This may lose records."
         ),
     ] = False,
@@ -189,5 +190,5 @@ def partition_elect(
         fail("Name a topic and a partition, or neither.", USAGE)
     if unclean and not yes:
         which = "every partition without a leader" if topic is None else f"{topic}-{partition}"
-        typer.confirm(f"Elect a leader of {which} that may lack records?", abort=True)
+        click.confirm(f"Elect a leader of {which} that may lack records?", abort=True)
     show_rows(run(where, lambda session: elect(session, topic, partition, unclean=unclean)), output)

@@ -6,17 +6,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
-import typer
+import click
 
 from sprawl.admin.client_settings import BadSettings, Profiles, client_settings, load, read_settings, save
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import OutputOption, show_rows
 from sprawl.admin.target import profiles_path
 from sprawl.contract.local_commands import ListedProfile
 from sprawl.operations.errors import CONFLICT, NOT_FOUND
 
-app = typer.Typer()
-Name = Annotated[str, typer.Argument(help="The profile's name.")]
+app = CommandSet()
+Name = Annotated[str, Argument(help="The profile's name.")]
 
 
 @app.command("list")
@@ -43,12 +44,12 @@ def profile_list(output: OutputOption = None) -> None:
 def profile_add(
     name: Name,
     bootstrap: Annotated[
-        str | None, typer.Option("--bootstrap-server", "--bootstrap", "-b", metavar="HOST:PORT[,...]")
+        str | None, Option("--bootstrap-server", "--bootstrap", "-b", metavar="HOST:PORT[,...]")
     ] = None,
     settings_file: Annotated[
-        Path | None, typer.Option("--from", help="Settings of a Java client, copied from this file.", metavar="FILE")
+        Path | None, Option("--from", help="Settings of a Java client, copied from this file.", metavar="FILE")
     ] = None,
-    overwrite: Annotated[bool, typer.Option("--overwrite", help="Replace an existing profile.")] = False,
+    overwrite: Annotated[bool, Option("--overwrite", help="Replace an existing profile.")] = False,
 ) -> None:
     """Add a profile. The first one becomes the default. Only you can read the file.
 
@@ -68,7 +69,7 @@ def profile_add(
         client_settings(settings)
     _save(Profiles(profiles.current or name, {**profiles.by_name, name: settings}))
     other = profiles.current if profiles.current != name else None
-    typer.echo(f"added {name}; it is the default" if other is None else f"added {name}; the default remains {other}")
+    click.echo(f"added {name}; it is the default" if other is None else f"added {name}; the default remains {other}")
 
 
 @app.command("use")
@@ -79,7 +80,7 @@ def profile_use(name: Name) -> None:
     """
     profiles = _having(name)
     _save(replace(profiles, current=name))
-    typer.echo(f"using {name}")
+    click.echo(f"using {name}")
 
 
 @app.command("remove")
@@ -91,7 +92,7 @@ def profile_remove(name: Name) -> None:
     profiles = _having(name)
     others = {other: settings for other, settings in profiles.by_name.items() if other != name}
     _save(Profiles(None if profiles.current == name else profiles.current, others))
-    typer.echo(f"removed {name}")
+    click.echo(f"removed {name}")
 
 
 def _with_whole_paths(settings: dict[str, str]) -> dict[str, str]:

@@ -4,15 +4,16 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import Argument, CommandSet
 from sprawl.admin.options import OutputOption, described
 from sprawl.admin.session import run
 from sprawl.admin.target import Target
 from sprawl.operations.quorum import add_voter, describe_quorum, remove_voter
 
-app = typer.Typer()
-Node = Annotated[int, typer.Argument(min=0, help="The node's number.", metavar="NODE")]
+app = CommandSet()
+Node = Annotated[int, Argument(min=0, help="The node's number.", metavar="NODE")]
 
 
 @app.command("describe")
@@ -31,7 +32,7 @@ def quorum_add_voter(where: Target, node: Node) -> None:
     Example: `sprawl-admin quorum add-voter 4`
     """
     run(where, lambda session: add_voter(session, node))
-    typer.echo(f"node {node} is a voter")
+    click.echo(f"node {node} is a voter")
 
 
 @app.command("remove-voter")
@@ -41,4 +42,4 @@ def quorum_remove_voter(where: Target, node: Node) -> None:
     Example: `sprawl-admin quorum remove-voter 2`
     """
     run(where, lambda session: remove_voter(session, node))
-    typer.echo(f"node {node} is no longer a voter")
+    click.echo(f"node {node} is no longer a voter")

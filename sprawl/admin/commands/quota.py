@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import DryRun, OutputOption, Watch, Yes, listed, settings_in, show_rows
 from sprawl.admin.session import run
@@ -18,16 +19,14 @@ from sprawl.operations.users import alter_quota, delete_quota, list_quotas
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
 User = Annotated[
     str | None,
-    typer.Option(
-        "--user", help="A user. `*` stands for all users without their own quota.", autocompletion=completion.users
-    ),
+    Option("--user", help="A user. `*` stands for all users without their own quota.", complete=completion.users),
 ]
-Client = Annotated[str | None, typer.Option("--client", help="A client id. `*` stands for all others.")]
-Address = Annotated[str | None, typer.Option("--ip", help="An address. `*` stands for all others.")]
+Client = Annotated[str | None, Option("--client", help="A client id. `*` stands for all others.")]
+Address = Annotated[str | None, Option("--ip", help="An address. `*` stands for all others.")]
 
 
 @app.command("list")
@@ -55,12 +54,12 @@ def quota_alter(
     ip: Address = None,
     limits: Annotated[
         list[str] | None,
-        typer.Option(
+        Option(
             "--set", "-s", help="A limit, such as consumer_byte_rate=1000000; may be repeated.", metavar="KEY=NUMBER"
         ),
     ] = None,
     unset: Annotated[
-        list[str] | None, typer.Option("--unset", "-u", help="Remove this limit; may be repeated.", metavar="KEY")
+        list[str] | None, Option("--unset", "-u", help="Remove this limit; may be repeated.", metavar="KEY")
     ] = None,
     dry_run: DryRun = False,
     output: OutputOption = None,
@@ -91,7 +90,7 @@ def quota_alter(
 
     rows = run(where, work)
     if output is None:
-        typer.echo("the quota would be changed" if dry_run else "quota changed")
+        click.echo("the quota would be changed" if dry_run else "quota changed")
     else:
         show_rows(rows, output)
 
@@ -113,7 +112,7 @@ def quota_delete(
     if not whom:
         fail("Select a user, client or address: --user, --client, --ip.", USAGE)
     show_rows(run(where, lambda session: delete_quota(session, whom, execute=yes)), output)
-    typer.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
+    click.echo("deleted" if yes else "nothing was deleted; --yes does it", err=True)
 
 
 def _whom(user: str | None, client: str | None, ip: str | None) -> dict[str, str]:

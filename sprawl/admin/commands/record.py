@@ -8,11 +8,12 @@ from contextlib import aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Final
 
-import typer
+import click
 
 from sprawl.admin import completion
 from sprawl.admin.command_line import bytes_of, is_utf8
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
@@ -56,16 +57,16 @@ if TYPE_CHECKING:
     from sprawl.schemas.settings import RegistrySettings
     from sprawl_protocol.records import Record
 
-Topic = Annotated[str, typer.Argument(autocompletion=completion.topics)]
+Topic = Annotated[str, Argument(complete=completion.topics)]
 Format = Annotated[
     LineFormat,
-    typer.Option(
+    Option(
         "--format", "-f", help="Format of each line. value: the value; keyed: key, separator, value; json: an object."
     ),
 ]
 Separator = Annotated[
     str,
-    typer.Option(
+    Option(
         "--separator",
         help="Separator of key and value with `--format keyed`. Default: a tab. For `csv`, it replaces the guess.",
     ),
@@ -81,27 +82,27 @@ def topic_produce(
     topic: Topic,
     value: Annotated[
         str | None,
-        typer.Option("--value", "-v", help="Value of a single record. Default: one record per line of standard input."),
+        Option("--value", "-v", help="Value of a single record. Default: one record per line of standard input."),
     ] = None,
     tombstone: Annotated[
-        bool, typer.Option("--tombstone", help="Write a record without a value, so that compaction deletes `--key`.")
+        bool, Option("--tombstone", help="Write a record without a value, so that compaction deletes `--key`.")
     ] = False,
-    key: Annotated[str | None, typer.Option("--key", "-k", help="Key for records without one.")] = None,
+    key: Annotated[str | None, Option("--key", "-k", help="Key for records without one.")] = None,
     headers: Annotated[
-        list[str] | None, typer.Option("--header", "-H", help="May be repeated.", metavar="NAME=VALUE")
+        list[str] | None, Option("--header", "-H", help="May be repeated.", metavar="NAME=VALUE")
     ] = None,
     partition: Annotated[
-        int | None, typer.Option("--partition", help="Partition. Default: chosen by the key.", min=0)
+        int | None, Option("--partition", help="Partition. Default: chosen by the key.", min=0)
     ] = None,
     any_partition: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--any-partition", help="Leave out the partitions in the input, for a topic with another number of them."
         ),
     ] = False,
     shape: Annotated[
         InputFormat,
-        typer.Option(
+        Option(
             "--format",
             "-f",
             help="value: each line is a value; keyed: key, separator, value; json: an object on each line, or a list; "
@@ -110,15 +111,15 @@ def topic_produce(
     ] = InputFormat.VALUE,
     separator: Separator = "\t",
     compression: Annotated[
-        str, typer.Option("--compression", "-z", help="none, gzip, snappy, lz4 or zstd.", metavar="CODEC")
+        str, Option("--compression", "-z", help="none, gzip, snappy, lz4 or zstd.", metavar="CODEC")
     ] = "none",
     count: Annotated[
         int | None,
-        typer.Option("--count", "-c", help="Write so many records at most, and leave further input unread.", min=1),
+        Option("--count", "-c", help="Write so many records at most, and leave further input unread.", min=1),
     ] = None,
     value_schema: Annotated[
         str | None,
-        typer.Option(
+        Option(
             "--value-schema",
             "--schema-id",
             help="Encode JSON values with this schema: an id, a subject, or `topic` for the newest of its subject.",
@@ -127,7 +128,7 @@ def topic_produce(
     ] = None,
     key_schema: Annotated[
         str | None,
-        typer.Option("--key-schema", "--schema-key-id", help="The schema for keys.", metavar="SCHEMA[#MESSAGE]"),
+        Option("--key-schema", "--schema-key-id", help="The schema for keys.", metavar="SCHEMA[#MESSAGE]"),
     ] = None,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -301,33 +302,27 @@ async def _write_all(writer: Writer, batches: AsyncGenerator[list[RecordLine], N
 
 def topic_consume(
     topic: Topic,
-    partition: Annotated[
-        int | None, typer.Option("--partition", help="Only this partition. Default: all.", min=0)
-    ] = None,
+    partition: Annotated[int | None, Option("--partition", help="Only this partition. Default: all.", min=0)] = None,
     begin: Annotated[
         str,
-        typer.Option(
-            "--from", help="earliest, latest, an offset, or a time (local, or UTC with a Z).", metavar="POSITION"
-        ),
+        Option("--from", help="earliest, latest, an offset, or a time (local, or UTC with a Z).", metavar="POSITION"),
     ] = "earliest",
-    tail: Annotated[int | None, typer.Option("--tail", help="Number of latest records per partition.", min=0)] = None,
-    count: Annotated[int | None, typer.Option("--count", "-c", help="Largest number to print.", min=1)] = None,
+    tail: Annotated[int | None, Option("--tail", help="Number of latest records per partition.", min=0)] = None,
+    count: Annotated[int | None, Option("--count", "-c", help="Largest number to print.", min=1)] = None,
     follow: Annotated[
-        bool, typer.Option("--follow", "-F", help="Wait for new records at the end. `--from latest` does this too.")
+        bool, Option("--follow", "-F", help="Wait for new records at the end. `--from latest` does this too.")
     ] = False,
     uncommitted: Annotated[
-        bool, typer.Option("--uncommitted", help="Include records of open and aborted transactions.")
+        bool, Option("--uncommitted", help="Include records of open and aborted transactions.")
     ] = False,
     shape: Format = LineFormat.VALUE,
     separator: Separator = "\t",
     condition: Annotated[
         str | None,
-        typer.Option(
-            "--filter", help="Only records that fit, such as 'value.customer == \"ada\"'.", metavar="CONDITION"
-        ),
+        Option("--filter", help="Only records that fit, such as 'value.customer == \"ada\"'.", metavar="CONDITION"),
     ] = None,
     registry: RegistryOption = None,
-    raw: Annotated[bool, typer.Option("--raw", help="Show records without decoding them by schema.")] = False,
+    raw: Annotated[bool, Option("--raw", help="Show records without decoding them by schema.")] = False,
     bootstrap: Bootstrap = LOCAL,
     timeout: Timeout = 10.0,
 ) -> None:
@@ -352,7 +347,7 @@ def topic_consume(
                 decoded = {} if schemas is None else await schemas.contents(name, record)
                 if not fits(record, number, decoded):
                     continue
-                typer.echo(write_line(name, number, record, shape, separator, decoded))
+                click.echo(write_line(name, number, record, shape, separator, decoded))
                 for part, content in decoded.items():
                     _tell(reported, f"{name}-{number}@{record.offset}", part, content.problem)
                 shown += 1
@@ -364,7 +359,7 @@ def topic_consume(
     try:
         run(target(bootstrap, timeout), work, once=True)
     except KeyboardInterrupt:
-        raise typer.Exit(0 if follow else 1) from None
+        raise CommandExit(0 if follow else 1) from None
 
 
 async def _written(writer: Writer, lines: list[RecordLine], written_before: int) -> list[Written]:
@@ -382,7 +377,7 @@ async def _written(writer: Writer, lines: list[RecordLine], written_before: int)
 
 
 def _warn(text: str) -> None:
-    typer.echo(f"warning: {text}", err=True)
+    click.echo(f"warning: {text}", err=True)
 
 
 def _source(shape: InputFormat, separator: str, fields: Sequence[SchemaField]) -> RecordSource:
@@ -436,7 +431,7 @@ def _tell(reported: set[str], record: str, part: RecordPart, problem: str) -> No
         return
     reported.add(problem)
     more = "; further reasons are not listed" if len(reported) > _PROBLEMS else ""
-    typer.echo(f"{record}: the {part} is shown as it is: {problem}{more}", err=True)
+    click.echo(f"{record}: the {part} is shown as it is: {problem}{more}", err=True)
 
 
 def _begin(text: str, tail: int | None) -> StartPosition:
@@ -463,6 +458,6 @@ def _header(text: str) -> Header:
     return name, bytes_of(value)
 
 
-app: Final = typer.Typer()
+app: Final = CommandSet()
 app.command("produce")(topic_produce)
 app.command("consume")(topic_consume)

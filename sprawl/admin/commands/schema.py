@@ -8,10 +8,11 @@ from difflib import unified_diff
 from typing import Annotated, Final
 from urllib.parse import quote
 
-import typer
+import click
 from msgspec import structs
 
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Output, OutputOption, Timeout, for_people, show_one, show_rows
 from sprawl.admin.registry_client import RegistryClient
 from sprawl.admin.schema_settings import RegistryOption
@@ -28,18 +29,16 @@ from sprawl.contract.subjects import (
 )
 from sprawl.operations.errors import UNHEALTHY, USAGE
 
-app = typer.Typer()
-Subject = Annotated[str, typer.Argument(help="Such as `orders-value`: TOPIC-value or TOPIC-key.")]
-SchemaFile = Annotated[
-    str, typer.Argument(help="A file .avsc, .proto or .json, or - for standard input.", metavar="FILE")
-]
+app = CommandSet()
+Subject = Annotated[str, Argument(help="Such as `orders-value`: TOPIC-value or TOPIC-key.")]
+SchemaFile = Annotated[str, Argument(help="A file .avsc, .proto or .json, or - for standard input.", metavar="FILE")]
 Kind = Annotated[
     str | None,
-    typer.Option("--type", help="avro, protobuf or json.", show_default="by the file's name", metavar="TYPE"),
+    Option("--type", help="avro, protobuf or json.", show_default="by the file's name", metavar="TYPE"),
 ]
 References = Annotated[
     list[str] | None,
-    typer.Option(
+    Option(
         "--reference",
         help="Another schema that the file imports as NAME. Default: its newest version. May be repeated.",
         metavar="NAME=SUBJECT[:VERSION]",
@@ -70,8 +69,8 @@ def schema_list(
 @app.command("describe")
 def schema_describe(
     subject: Subject,
-    version: Annotated[int | None, typer.Option("--version", help="Default: the newest.", min=1)] = None,
-    text: Annotated[bool, typer.Option("--text", help="Print the schema alone, for a file.")] = False,
+    version: Annotated[int | None, Option("--version", help="Default: the newest.", min=1)] = None,
+    text: Annotated[bool, Option("--text", help="Print the schema alone, for a file.")] = False,
     registry: RegistryOption = None,
     output: OutputOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -85,7 +84,7 @@ def schema_describe(
     client = RegistryClient(registry, bootstrap, http, timeout)
     schema = client.version(subject, version)
     if text:
-        typer.echo(_indented(schema))
+        click.echo(_indented(schema))
         return
     versions = client.ask("GET", f"/subjects/{quote(subject, safe='')}/versions", answer=list[int])
     row, references = structs.asdict(_row(schema)), schema.references or []
@@ -141,8 +140,8 @@ def schema_check(
 @app.command("compare")
 def schema_compare(
     subject: Subject,
-    old: Annotated[int, typer.Argument(help="A version.", min=1)],
-    new: Annotated[int | None, typer.Argument(help="Another version. Default: the newest.", min=1)] = None,
+    old: Annotated[int, Argument(help="A version.", min=1)],
+    new: Annotated[int | None, Argument(help="Another version. Default: the newest.", min=1)] = None,
     registry: RegistryOption = None,
     output: OutputOption = None,
     bootstrap: Bootstrap = LOCAL,
@@ -160,7 +159,7 @@ def schema_compare(
     body = SchemaDraft(schema=after.schema, schema_type=after.schema_type, references=after.references or None)
     verdict = _verdict(client, subject, f"/{old}", body)
     if for_people(output):
-        typer.echo("\n".join(lines) if lines else "no differences")
+        click.echo("\n".join(lines) if lines else "no differences")
     verdict.differences = lines
     _tell(verdict, f"version {after.version} may follow version {old}", output)
 
@@ -231,8 +230,8 @@ def _tell(verdict: SchemaComparison, good: str, output: Output | None) -> None:
     if not for_people(output):
         show_one(verdict, output)
     elif verdict.compatible:
-        typer.echo(good)
+        click.echo(good)
     else:
-        typer.echo("\n".join(["not compatible:", *(f"- {each}" for each in verdict.reasons)]), err=True)
+        click.echo("\n".join(["not compatible:", *(f"- {each}" for each in verdict.reasons)]), err=True)
     if not verdict.compatible:
-        raise typer.Exit(UNHEALTHY)
+        raise CommandExit(UNHEALTHY)

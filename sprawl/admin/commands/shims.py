@@ -7,18 +7,19 @@ import sys
 from pathlib import Path
 from typing import Annotated
 
-import typer
+import click
 
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.operations.errors import CONFLICT
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("install")
 def shims_install(
-    directory: Annotated[Path, typer.Argument(help="Directory for the commands; put it on the PATH of the scripts.")],
-    force: Annotated[bool, typer.Option("--force", help="Replace existing files.")] = False,
+    directory: Annotated[Path, Argument(help="Directory for the commands; put it on the PATH of the scripts.")],
+    force: Annotated[bool, Option("--force", help="Replace existing files.")] = False,
 ) -> None:
     """Write small scripts with the names of Kafka's commands, with and without `.sh`.
 
@@ -37,4 +38,4 @@ def shims_install(
             path.chmod(0o755)
     except OSError as problem:
         fail(f"{directory}: {problem.strerror or problem}", 1)
-    typer.echo(f"installed {', '.join(COMMANDS)} in {directory}")
+    click.echo(f"installed {', '.join(COMMANDS)} in {directory}")

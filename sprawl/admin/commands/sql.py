@@ -6,9 +6,11 @@ import json
 from collections.abc import Sequence
 from typing import Annotated, Any, Final
 
-import typer
+import click
 from msgspec import UNSET
 
+from sprawl.admin.declarations import CommandSet, Option
+from sprawl.admin.errors import CommandExit
 from sprawl.admin.options import NodeTarget, Output, OutputOption, chosen, for_people, show_rows
 from sprawl.admin.output import visible
 from sprawl.admin.session import ask
@@ -18,17 +20,17 @@ from sprawl.operations.errors import PARTIAL
 _SECONDS: Final = 120.0
 """Longer than a node works on a query."""
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("sql")
 def sql(
     where: NodeTarget,
-    query: Annotated[str, typer.Argument(show_default=False)],
-    rows: Annotated[int, typer.Option("--rows", help="Largest number of rows.", metavar="NUMBER", min=1)] = 10_000,
+    query: str,
+    rows: Annotated[int, Option("--rows", help="Largest number of rows.", metavar="NUMBER", min=1)] = 10_000,
     records: Annotated[
         int | None,
-        typer.Option(
+        Option(
             "--records",
             help="Read so many of the newest records at most.",
             metavar="NUMBER",
@@ -49,9 +51,9 @@ def sql(
     answer = ask(where, "POST", "/v1/sql", SqlRequest(query, rows, records or UNSET), _SECONDS, answer=SqlResult)
     notes = list(zip(answer.notes, map(_has_warnings, answer.topics), strict=True))
     for note in (note for note, has_warnings in notes if has_warnings):
-        typer.echo(f"Warning: {visible(note)}", err=True)
+        click.echo(f"Warning: {visible(note)}", err=True)
     if answer.more_rows:
-        typer.echo(f"There are more than these {len(answer.rows)} rows: use --rows.", err=True)
+        click.echo(f"There are more than these {len(answer.rows)} rows: use --rows.", err=True)
     names = _distinct([column.name for column in answer.columns])
     keeps_lists = chosen(output) in (Output.JSON, Output.YAML)
     show_rows(
@@ -62,9 +64,9 @@ def sql(
         output,
     )
     for note in (note for note, has_warnings in notes if not has_warnings and for_people(output)):
-        typer.echo(visible(note), err=True)
+        click.echo(visible(note), err=True)
     if any(topic.missing_partitions or topic.may_be_outdated for topic in answer.topics):
-        raise typer.Exit(PARTIAL)
+        raise CommandExit(PARTIAL)
 
 
 def _has_warnings(topic: SqlTopic) -> bool:

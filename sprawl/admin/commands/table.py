@@ -6,9 +6,8 @@ import logging
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_one, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
@@ -18,19 +17,19 @@ from sprawl.contract.local_commands import WrittenTable
 from sprawl.extras import install_advice
 from sprawl.operations.errors import USAGE
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("run")
 def table_run(
-    topic: Annotated[str, typer.Argument(autocompletion=completion.topics)],
+    topic: Annotated[str, Argument(complete=completion.topics)],
     to: Annotated[
         str,
-        typer.Option("--to", help="A directory, or s3://bucket/prefix.", metavar="DIRECTORY|URL", show_default=False),
+        Option("--to", help="A directory, or s3://bucket/prefix.", metavar="DIRECTORY|URL", show_default=False),
     ],
     mode: Annotated[
         str,
-        typer.Option(
+        Option(
             "--mode",
             help="Format of the values: auto, json, value_schema_id_prefix, value_schema_latest or key_value.",
             metavar="MODE",
@@ -38,25 +37,25 @@ def table_run(
     ] = "auto",
     columns: Annotated[
         str,
-        typer.Option("--columns", help="Types of JSON fields: `amount double, created timestamptz`.", metavar="TYPES"),
+        Option("--columns", help="Types of JSON fields: `amount double, created timestamptz`.", metavar="TYPES"),
     ] = "",
     lag: Annotated[
-        float, typer.Option("--lag", help="Seconds until a record is in the table.", metavar="SECONDS", min=0.1)
+        float, Option("--lag", help="Seconds until a record is in the table.", metavar="SECONDS", min=0.1)
     ] = 60.0,
     drop_invalid: Annotated[
         bool,
-        typer.Option("--drop-invalid", help="Only count invalid records, which otherwise are in `invalid/TOPIC`."),
+        Option("--drop-invalid", help="Only count invalid records, which otherwise are in `invalid/TOPIC`."),
     ] = False,
     drop_lost: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--drop-lost",
             help="Delete rows whose records an unclean election removed. Otherwise the command ends there.",
         ),
     ] = False,
     retention: Annotated[
         float | None,
-        typer.Option(
+        Option(
             "--retention",
             help="Delete rows after so many hours, a file at a time.",
             metavar="HOURS",
@@ -66,7 +65,7 @@ def table_run(
     ] = None,
     erase_lag: Annotated[
         float | None,
-        typer.Option(
+        Option(
             "--erase-lag",
             help="Seconds in which a tombstone removes the rows of its key from all files, and all older snapshots.",
             metavar="SECONDS",
@@ -75,7 +74,7 @@ def table_run(
         ),
     ] = None,
     registry: RegistryOption = None,
-    once: Annotated[bool, typer.Option("--once", help="End when the table has all present records.")] = False,
+    once: Annotated[bool, Option("--once", help="End when the table has all present records.")] = False,
     bootstrap: Bootstrap = LOCAL,
     output: OutputOption = None,
     timeout: Timeout = 10.0,

@@ -7,9 +7,10 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Annotated, Final
 
-import typer
+import click
 
-from sprawl.admin.errors import fail_by
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail_by
 from sprawl.admin.options import (
     NodeTarget,
     OutputOption,
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from sprawl.admin.session import Session
     from sprawl.tiers.verify_bucket import BucketReport
 
-app = typer.Typer()
+app = CommandSet()
 
 _SETTING: Final = "sprawl.tier.url"
 _KEEPING_ALL: Final = {
@@ -45,7 +46,7 @@ _KEEPING_ALL: Final = {
     "max.message.bytes": str(2**31 - 1),
 }
 _From = Annotated[
-    str, typer.Option("--from", help="The bucket's URL or directory. Default: from the cluster.", metavar="URL")
+    str, Option("--from", help="The bucket's URL or directory. Default: from the cluster.", metavar="URL")
 ]
 
 
@@ -71,7 +72,7 @@ def tier_usage(where: NodeTarget, output: OutputOption = None, watch: Watch = No
         topics = await topic_tiers(session)
         if unknown := sum(topic.bucket_bytes is None for topic in topics):
             reason = "a partition has no leader, or its leader does not answer or is older than 0.5.0"
-            typer.echo(f"incomplete: {unknown} of {len(topics)} topics lack figures, because {reason}", err=True)
+            click.echo(f"incomplete: {unknown} of {len(topics)} topics lack figures, because {reason}", err=True)
         return topics
 
     listed(where, rows, output, watch)
@@ -82,11 +83,11 @@ def tier_verify(
     where: Target,
     from_: _From = "",
     deep: Annotated[
-        bool, typer.Option("--deep", help="Read all data and compare checksums, not only names and sizes.")
+        bool, Option("--deep", help="Read all data and compare checksums, not only names and sizes.")
     ] = False,
     orphans: Annotated[
         float,
-        typer.Option(
+        Option(
             "--orphan-age",
             help="Age in seconds from which an object without a segment counts as orphaned.",
             metavar="SECONDS",
@@ -118,18 +119,18 @@ def tier_verify(
     else:
         show(summary, output, flat_rows(report.findings, output, _cells))
     if report.age_seconds is None:
-        typer.echo(
+        click.echo(
             "the age of the backup is unknown: a topic, a leader or a node is new, a node has version 0.3.0 "
             "or older, or this is a second region",
             err=True,
         )
     if report.journals.missing:
-        typer.echo(
+        click.echo(
             "there are no journals, as in a copy in a second region: the newest records of diskless topics are missing",
             err=True,
         )
     if report.findings:
-        raise typer.Exit(UNHEALTHY)
+        raise CommandExit(UNHEALTHY)
 
 
 @app.command("trash")
@@ -147,14 +148,12 @@ def tier_trash(where: Target, from_: _From = "", output: OutputOption = None) ->
 @app.command("undelete")
 def tier_undelete(
     where: Target,
-    topic: Annotated[str, typer.Argument(help="Name or id of the topic, as `tier trash` lists it.")],
-    name: Annotated[
-        str, typer.Option("--as", help="Name of the new topic. Default: TOPIC-undeleted.", metavar="NAME")
-    ] = "",
+    topic: Annotated[str, Argument(help="Name or id of the topic, as `tier trash` lists it.")],
+    name: Annotated[str, Option("--as", help="Name of the new topic. Default: TOPIC-undeleted.", metavar="NAME")] = "",
     partitions: Annotated[
-        str, typer.Option("--partitions", help="Only these partitions. Default: all.", metavar="N[,N...]")
+        str, Option("--partitions", help="Only these partitions. Default: all.", metavar="N[,N...]")
     ] = "",
-    reason: Annotated[TrashReason | None, typer.Option("--reason", help="Only segments with this reason.")] = None,
+    reason: Annotated[TrashReason | None, Option("--reason", help="Only segments with this reason.")] = None,
     from_: _From = "",
     yes: Yes = False,
     output: OutputOption = None,
@@ -176,9 +175,9 @@ def tier_undelete(
     try:
         notes = notes_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
         show_rows(trash_rows(notes), output)
-        typer.echo("Records that were deleted in the last two minutes may not be in the trash yet.", err=True)
+        click.echo("Records that were deleted in the last two minutes may not be in the trash yet.", err=True)
         if not yes:
-            typer.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
+            click.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
             return
         count = max(max(note.partitions, note.partition + 1) for note in notes)
         request = ImportRequest(
@@ -206,12 +205,12 @@ def tier_undelete(
                 )
     except ClusterRefusedError as problem:
         fail_by(problem)
-    typer.echo(f"{sum(row.records for row in rows)} records are back in the topic {name}", err=True)
+    click.echo(f"{sum(row.records for row in rows)} records are back in the topic {name}", err=True)
     for index, ranges in offsets_in(notes).items():
         offsets = ", ".join(f"{part.start} to {part.stop - 1}" for part in ranges)
-        typer.echo(f"partition {index}: the trash had whole segments for the offsets {offsets}", err=True)
+        click.echo(f"partition {index}: the trash had whole segments for the offsets {offsets}", err=True)
     if undecided := sum(row.undecided for row in rows):
-        typer.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
+        click.echo(f"left out: {undecided} records of transactions whose outcome the trash does not have", err=True)
 
 
 @app.command("release")
@@ -229,7 +228,7 @@ def tier_release(where: Target, from_: _From = "", yes: Yes = False, output: Out
     show_rows(kept, output)
     sweep = "the cluster moves released objects to the trash at its next sweep, within two hours by default"
     done = f"released: {sweep}" if yes else "nothing was changed; --yes lets the cluster delete them"
-    typer.echo(done if kept else f"no objects of a former cluster wait for a release; {sweep}", err=True)
+    click.echo(done if kept else f"no objects of a former cluster wait for a release; {sweep}", err=True)
 
 
 async def _url(session: Session) -> str:

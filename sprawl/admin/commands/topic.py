@@ -7,10 +7,11 @@ from functools import partial
 from typing import TYPE_CHECKING, Annotated, Final
 from urllib.parse import quote
 
-import typer
+import click
 
 from sprawl.admin import completion
-from sprawl.admin.errors import fail
+from sprawl.admin.declarations import Argument, CommandSet, Option
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import (
     DryRun,
     NodeTarget,
@@ -57,17 +58,17 @@ if TYPE_CHECKING:
 
 
 MORE: Final = ("record", "key", "kafka_import")
-Topic = Annotated[str, typer.Argument(autocompletion=completion.topics)]
+Topic = Annotated[str, Argument(complete=completion.topics)]
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("list")
 def topic_list(
     where: NodeTarget,
-    internal: Annotated[bool, typer.Option("--internal", help="Include internal topics.")] = False,
+    internal: Annotated[bool, Option("--internal", help="Include internal topics.")] = False,
     deleted: Annotated[
-        bool, typer.Option("--deleted", help="List deleted topics, with their size and the time left to undelete them.")
+        bool, Option("--deleted", help="List deleted topics, with their size and the time left to undelete them.")
     ] = False,
     output: OutputOption = None,
     watch: Watch = None,
@@ -99,16 +100,16 @@ def topic_create(
     where: Target,
     name: str,
     partitions: Annotated[
-        int, typer.Option("--partitions", "-p", help="-1: the broker's `num.partitions`.", metavar="N")
+        int, Option("--partitions", "-p", help="-1: the broker's `num.partitions`.", metavar="N")
     ] = -1,
     replicas: Annotated[
         int,
-        typer.Option(
+        Option(
             "--replicas", "-r", help="-1: one for each machine, up to 3, or `default.replication.factor`.", metavar="N"
         ),
     ] = -1,
     settings: Annotated[
-        list[str] | None, typer.Option("--set", "-s", help="A topic setting; may be repeated.", metavar="KEY=VALUE")
+        list[str] | None, Option("--set", "-s", help="A topic setting; may be repeated.", metavar="KEY=VALUE")
     ] = None,
     output: OutputOption = None,
 ) -> None:
@@ -130,7 +131,7 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
     topic = run(where, lambda session: full_description(session, name))
     show(topic, output, topic.partitions)
     if unknown := [str(row.id) for row in topic.partitions if row.start is None or row.end is None]:
-        typer.echo(
+        click.echo(
             f"no leader tells the offsets of partition {some_names(unknown)}; `cluster doctor` says why", err=True
         )
 
@@ -138,10 +139,10 @@ def topic_describe(where: NodeTarget, name: Topic, output: OutputOption = None) 
 @app.command("delete")
 def topic_delete(
     where: NodeTarget,
-    names: Annotated[list[str], typer.Argument(autocompletion=completion.topics)],
+    names: Annotated[list[str], Argument(complete=completion.topics)],
     purge: Annotated[
         bool,
-        typer.Option("--purge", help="Keep nothing for `topic undelete`. Also takes deleted topics."),
+        Option("--purge", help="Keep nothing for `topic undelete`. Also takes deleted topics."),
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -155,7 +156,7 @@ def topic_delete(
     if not yes:
         plan: Callable[[Session, list[str]], Awaitable[Sequence[NamedTopic]]] = plan_purge if purge else plan_delete
         show_rows(run(where, lambda session: plan(session, names)), output)
-        typer.echo("\n".join([*notes, "nothing was deleted; --yes does it"]), err=True)
+        click.echo("\n".join([*notes, "nothing was deleted; --yes does it"]), err=True)
         return
     if purge:
         planned = run(where, lambda session: plan_purge(session, names))
@@ -164,16 +165,16 @@ def topic_delete(
         run(where, lambda session: delete_topics(session, names))
     report(f"{'purged' if purge else 'deleted'} {', '.join(names)}", list(map(NamedTopic, names)), output)
     for note in notes:
-        typer.echo(note, err=True)
+        click.echo(note, err=True)
 
 
 @app.command("undelete")
 def topic_undelete(
     where: NodeTarget,
-    name: Annotated[str, typer.Argument(help="The topic's name, or its id from `topic list --deleted`.")],
-    new_name: Annotated[str, typer.Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
+    name: Annotated[str, Argument(help="The topic's name, or its id from `topic list --deleted`.")],
+    new_name: Annotated[str, Option("--as", help="Bring it back under this name.", metavar="NAME")] = "",
     replace: Annotated[
-        bool, typer.Option("--replace", help="Delete a topic that has the name, and keep it for `topic undelete`.")
+        bool, Option("--replace", help="Delete a topic that has the name, and keep it for `topic undelete`.")
     ] = False,
     yes: Yes = False,
     output: OutputOption = None,
@@ -187,8 +188,8 @@ def topic_undelete(
     cells = {"name": topic.name, "id": topic.id, "partitions": topic.partitions, "deleted": utc(topic.deleted)}
     show_one(topic, output, columns=lambda _: cells)
     for warning in topic.warnings:
-        typer.echo(f"warning: {warning}", err=True)
-    typer.echo(f"{topic.name} is back" if yes else "nothing was changed; --yes does it", err=True)
+        click.echo(f"warning: {warning}", err=True)
+    click.echo(f"{topic.name} is back" if yes else "nothing was changed; --yes does it", err=True)
 
 
 @app.command("alter")
@@ -196,10 +197,10 @@ def topic_alter(
     where: Target,
     name: Topic,
     partitions: Annotated[
-        int | None, typer.Option("--partitions", "-p", help="New total number of partitions.", min=1)
+        int | None, Option("--partitions", "-p", help="New total number of partitions.", min=1)
     ] = None,
     replicas: Annotated[
-        int | None, typer.Option("--replicas", "-r", help="New number of replicas of each partition.", min=1)
+        int | None, Option("--replicas", "-r", help="New number of replicas of each partition.", min=1)
     ] = None,
     dry_run: DryRun = False,
 ) -> None:
@@ -213,25 +214,23 @@ def topic_alter(
     if partitions is not None:
         run(where, partial(warn_of_unread, question=lambda readers: readers.before_more_partitions(name)))
         run(where, lambda session: add_partitions(session, name, partitions, only_check=dry_run))
-        typer.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
+        click.echo(f"{name} {'would have' if dry_run else 'has'} {partitions} partitions")
         return
     assert replicas is not None, "one of both is given"
     moving = len(run(where, lambda session: set_replicas(session, name, replicas, execute=not dry_run)))
     if dry_run:
-        typer.echo(f"{moving} partitions of {name} would get {replicas} replicas")
+        click.echo(f"{moving} partitions of {name} would get {replicas} replicas")
     else:
         progress = "; `sprawl-admin partition moves` shows the progress" if moving else ""
-        typer.echo(f"{moving} partitions of {name} are getting {replicas} replicas{progress}")
+        click.echo(f"{moving} partitions of {name} are getting {replicas} replicas{progress}")
 
 
 @app.command("grow")
 def topic_grow(
     where: NodeTarget,
-    names: Annotated[
-        list[str] | None, typer.Argument(help="Default: all topics.", autocompletion=completion.topics)
-    ] = None,
+    names: Annotated[list[str] | None, Argument(help="Default: all topics.", complete=completion.topics)] = None,
     replicas: Annotated[
-        int, typer.Option("--replicas", "-r", help="Wanted number of replicas.", min=2, metavar="N")
+        int, Option("--replicas", "-r", help="Wanted number of replicas.", min=2, metavar="N")
     ] = WANTED_REPLICAS,
     yes: Yes = False,
     output: OutputOption = None,
@@ -244,22 +243,20 @@ def topic_grow(
     topics = ask(where, "POST", "/v1/topic-growth", order, answer=list[GrowingTopic])
     show_rows(topics, output)
     if not topics:
-        typer.echo(f"no topic needs more replicas to have {replicas}", err=True)
+        click.echo(f"no topic needs more replicas to have {replicas}", err=True)
     elif yes:
-        typer.echo("machines without a replica get one; `sprawl-admin partition moves` shows the progress", err=True)
+        click.echo("machines without a replica get one; `sprawl-admin partition moves` shows the progress", err=True)
     else:
-        typer.echo("nothing was changed; --yes does it", err=True)
+        click.echo("nothing was changed; --yes does it", err=True)
 
 
 @app.command("trim")
 def topic_trim(
     where: Target,
     name: Topic,
-    partition: Annotated[
-        int | None, typer.Option("--partition", help="Only this partition. Default: all.", min=0)
-    ] = None,
+    partition: Annotated[int | None, Option("--partition", help="Only this partition. Default: all.", min=0)] = None,
     before: Annotated[
-        int | None, typer.Option("--before", help="The first offset to keep. Without it, no record is kept.", min=0)
+        int | None, Option("--before", help="The first offset to keep. Without it, no record is kept.", min=0)
     ] = None,
     yes: Yes = False,
     output: OutputOption = None,
@@ -276,7 +273,7 @@ def topic_trim(
     )
     rows = run(where, lambda session: trim(session, name, partition, before, execute=yes))
     show_rows(rows, output)
-    typer.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
+    click.echo("trimmed" if yes else "nothing was changed; --yes does it", err=True)
     if left := [str(row.id) for row in rows if row.begins_at is None]:
         fail(f"partitions without a leader keep their records: {', '.join(left)}; `cluster doctor` says why", PARTIAL)
 
@@ -285,8 +282,8 @@ def topic_trim(
 def topic_due(
     where: NodeTarget,
     name: Topic,
-    now: Annotated[bool, typer.Option("--now", help="Deliver all waiting records at once.")] = False,
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of hours.", min=1, max=1000)] = 100,
+    now: Annotated[bool, Option("--now", help="Deliver all waiting records at once.")] = False,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of hours.", min=1, max=1000)] = 100,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -304,9 +301,9 @@ def topic_due(
         show_rows(due.hours, output)
     state = "are being delivered to" if now and yes and not due.problems else "wait for"
     late = f"; up to {age_text(due.late_seconds)} late" if (due.late_seconds or 0) >= 1 else ""
-    typer.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
+    click.echo(f"records that {state} {due.target}: {due.records}{late}", err=True)
     if now and not yes:
-        typer.echo("nothing was delivered; --yes does it", err=True)
+        click.echo("nothing was delivered; --yes does it", err=True)
     if problems := [f"partition {row.partition}: {row.problem}" for row in due.problems]:
         rest = ["the other partitions deliver their records: repeat the command for these"] if now and yes else []
         fail("\n".join(problems + rest), PARTIAL)
@@ -314,18 +311,16 @@ def topic_due(
 
 Letters = Annotated[
     str,
-    typer.Argument(
-        help="Topic with the dead letters, such as dlq.orders.", metavar="TOPIC", autocompletion=completion.topics
-    ),
+    Argument(help="Topic with the dead letters, such as dlq.orders.", metavar="TOPIC", complete=completion.topics),
 ]
-Partition = Annotated[int | None, typer.Option("--partition", help="Only this partition.", min=0)]
+Partition = Annotated[int | None, Option("--partition", help="Only this partition.", min=0)]
 
 
 @app.command("letters")
 def topic_letters(
     where: Target,
     topic: Letters,
-    limit: Annotated[int, typer.Option("--limit", "-n", help="Number of latest records per partition.", min=1)] = 50,
+    limit: Annotated[int, Option("--limit", "-n", help="Number of latest records per partition.", min=1)] = 50,
     partition: Partition = None,
     output: OutputOption = None,
 ) -> None:
@@ -352,15 +347,13 @@ def topic_redrive(
     where: Target,
     topic: Letters,
     places: Annotated[
-        list[str] | None, typer.Argument(help="Only these dead letters. Default: all.", metavar="[PARTITION@OFFSET]...")
+        list[str] | None, Argument(help="Only these dead letters. Default: all.", metavar="[PARTITION@OFFSET]...")
     ] = None,
     partition: Partition = None,
-    first: Annotated[int, typer.Option("--from", help="Start at this offset.", min=0)] = 0,
+    first: Annotated[int, Option("--from", help="Start at this offset.", min=0)] = 0,
     into: Annotated[
         str,
-        typer.Option(
-            "--into", help="Target topic. Default: the original topic of each letter.", autocompletion=completion.topics
-        ),
+        Option("--into", help="Target topic. Default: the original topic of each letter.", complete=completion.topics),
     ] = "",
     yes: Yes = False,
     output: OutputOption = None,
@@ -386,11 +379,11 @@ def topic_redrive(
     rows, done = run(where, work, once=True)  # again would write some of them twice
     show_rows(rows, output)
     if not yes:
-        typer.echo("nothing was written; --yes does it", err=True)
+        click.echo("nothing was written; --yes does it", err=True)
         return
-    typer.echo(f"{done} of {len(rows)} were written", err=True)
+    click.echo(f"{done} of {len(rows)} were written", err=True)
     if done < len(rows):
-        raise typer.Exit(PARTIAL)
+        raise CommandExit(PARTIAL)
 
 
 def _place(text: str) -> tuple[int, int]:

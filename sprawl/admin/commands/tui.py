@@ -6,8 +6,7 @@ import shlex
 import sys
 from typing import Annotated, Final
 
-import typer
-
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail, wrong_usage
 from sprawl.admin.options import LOCAL, Bootstrap, Http, Timeout, target
 from sprawl.admin.schema_settings import RegistryOption, registry_for
@@ -21,19 +20,19 @@ MORE: Final = ("sql", "apply", "hotspots")
 """Modules with further commands that have no verb."""
 _WEB: Final = "--web"
 
-app = typer.Typer()
+app = CommandSet()
 
 
 @app.command("tui")
 def tui(
     screen: Annotated[
         list[str] | None,
-        typer.Argument(help="The first screen, as behind `:`, such as `topics` or `messages orders`. Default: pulse."),
+        Argument(help="The first screen, as behind `:`, such as `topics` or `messages orders`. Default: pulse."),
     ] = None,
-    readonly: Annotated[bool, typer.Option("--readonly", help="Disable all changes.")] = False,
+    readonly: Annotated[bool, Option("--readonly", help="Disable all changes.")] = False,
     http: Http = "",
     web: Annotated[
-        str | None, typer.Option(_WEB, help="Serve the screens to browsers on this machine.", metavar="HOST:PORT")
+        str | None, Option(_WEB, help="Serve the screens to browsers on this machine.", metavar="HOST:PORT")
     ] = None,
     registry: RegistryOption = None,
     bootstrap: Bootstrap = LOCAL,

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, described, listed, show_one
 from sprawl.admin.output import Cells
@@ -26,16 +27,16 @@ from sprawl.operations.transactions import (
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
 
-app = typer.Typer()
+app = CommandSet()
 
-Id = Annotated[str, typer.Argument(help="The transactional id.", autocompletion=completion.transactions)]
+Id = Annotated[str, Argument(help="The transactional id.", complete=completion.transactions)]
 
 
 @app.command("list")
 def txn_list(
     where: Target,
     states: Annotated[
-        list[str] | None, typer.Option("--state", help="Only this state, such as Ongoing; may be repeated.")
+        list[str] | None, Option("--state", help="Only this state, such as Ongoing; may be repeated.")
     ] = None,
     output: OutputOption = None,
     watch: Watch = None,
@@ -61,8 +62,8 @@ def txn_describe(where: Target, name: Id, output: OutputOption = None, watch: Wa
 @app.command("producers")
 def txn_producers(
     where: Target,
-    topic: Annotated[str, typer.Argument(autocompletion=completion.topics)],
-    partition: Annotated[int, typer.Argument(min=0)],
+    topic: Annotated[str, Argument(complete=completion.topics)],
+    partition: Annotated[int, Argument(min=0)],
     output: OutputOption = None,
     watch: Watch = None,
 ) -> None:
@@ -86,11 +87,11 @@ def _producer_columns(producer: ListedProducer) -> Cells:
 def txn_hanging(
     where: Target,
     topics: Annotated[
-        list[str] | None, typer.Argument(help="Topics to look at. Default: all.", autocompletion=completion.topics)
+        list[str] | None, Argument(help="Topics to look at. Default: all.", complete=completion.topics)
     ] = None,
     idle: Annotated[
         int,
-        typer.Option("--idle", help="Minutes since the producer's last record; at least the longest timeout.", min=0),
+        Option("--idle", help="Minutes since the producer's last record; at least the longest timeout.", min=0),
     ] = 15,
     output: OutputOption = None,
     watch: Watch = None,
@@ -105,12 +106,10 @@ def txn_hanging(
 @app.command("abort")
 def txn_abort(
     where: Target,
-    name: Annotated[
-        str | None, typer.Argument(help="The transactional id.", autocompletion=completion.transactions)
-    ] = None,
+    name: Annotated[str | None, Argument(help="The transactional id.", complete=completion.transactions)] = None,
     hanging: Annotated[
         str | None,
-        typer.Option(
+        Option(
             "--hanging",
             help="A hanging transaction from `txn hanging`, instead of a transactional id.",
             metavar="TOPIC:PARTITION:OFFSET",
@@ -136,4 +135,4 @@ def txn_abort(
 
     show_one(run(where, work), output)
     preview = "nothing was aborted; --yes does it, and discards the transaction's records for read_committed consumers"
-    typer.echo("aborted" if yes else preview, err=True)
+    click.echo("aborted" if yes else preview, err=True)

@@ -6,10 +6,11 @@ import enum
 import sys
 from typing import Annotated
 
-import typer
+import click
 
 from sprawl.admin import completion
 from sprawl.admin.commands.acl import AsGroup, InTransaction, Reads, Writes, granted
+from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import fail
 from sprawl.admin.options import OutputOption, Watch, Yes, listed, show_one
 from sprawl.admin.session import run
@@ -21,7 +22,7 @@ from sprawl.operations.acls import create_acls
 from sprawl.operations.errors import NOT_FOUND, USAGE
 from sprawl.operations.users import DEFAULT_MECHANISM, delete_users, list_users, set_password
 
-app = typer.Typer()
+app = CommandSet()
 
 
 class Mechanism(enum.StrEnum):
@@ -29,10 +30,10 @@ class Mechanism(enum.StrEnum):
     SHA_512 = "SCRAM-SHA-512"
 
 
-User = Annotated[str, typer.Argument(help="The user's name.", autocompletion=completion.users)]
-With = Annotated[Mechanism, typer.Option("--mechanism", help="Mechanism that clients use.", case_sensitive=False)]
+User = Annotated[str, Argument(help="The user's name.", complete=completion.users)]
+With = Annotated[Mechanism, Option("--mechanism", help="Mechanism that clients use.", case_sensitive=False)]
 Iterations = Annotated[
-    int, typer.Option(help="Number of SCRAM iterations. More make guessing and logins slower.", min=4096, max=16384)
+    int, Option(help="Number of SCRAM iterations. More make guessing and logins slower.", min=4096, max=16384)
 ]
 
 
@@ -60,7 +61,7 @@ def user_describe(where: Target, name: User, output: OutputOption = None) -> Non
 @app.command("create")
 def user_create(
     where: Target,
-    name: Annotated[str, typer.Argument(help="The user's name.")],
+    name: Annotated[str, Argument(help="The user's name.")],
     mechanism: With = Mechanism.SHA_512,
     iterations: Iterations = 4096,
     reads: Reads = None,
@@ -80,9 +81,9 @@ def user_create(
     run(where, lambda session: set_password(session, name, password, mechanism, iterations, new=True))
     rows = run(where, lambda session: create_acls(session, rules)) if rules else []
     if output is None:
-        typer.echo(f"created user {name}")
+        click.echo(f"created user {name}")
         for row in rows:
-            typer.echo(f"{name} may {row.operation} {row.resource} {row.name}")
+            click.echo(f"{name} may {row.operation} {row.resource} {row.name}")
         return
     show_one(ChangedUser(name, str(mechanism), rows), output)
 
@@ -92,11 +93,11 @@ def user_alter(
     where: Target,
     name: User,
     mechanism: Annotated[
-        Mechanism | None, typer.Option(help="Set the password of this mechanism only.", case_sensitive=False)
+        Mechanism | None, Option(help="Set the password of this mechanism only.", case_sensitive=False)
     ] = None,
     iterations: Iterations = 4096,
     end_sessions: Annotated[
-        bool, typer.Option("--end-sessions", help="Close the user's connections, and delete its delegation tokens.")
+        bool, Option("--end-sessions", help="Close the user's connections, and delete its delegation tokens.")
     ] = False,
     output: OutputOption = None,
 ) -> None:
@@ -112,33 +113,33 @@ def user_alter(
         ),
     )
     if output is None:
-        typer.echo(f"user {name} has a new password for {mechanism or 'all its mechanisms'}")
+        click.echo(f"user {name} has a new password for {mechanism or 'all its mechanisms'}")
     else:
         show_one(ChangedUser(name, str(mechanism or DEFAULT_MECHANISM)), output)
     if unchanged:
-        typer.echo(f"The earlier password still works with {', '.join(unchanged)}.", err=True)
+        click.echo(f"The earlier password still works with {', '.join(unchanged)}.", err=True)
     if not end_sessions:
-        typer.echo("Open connections and delegation tokens stay valid; --end-sessions ends them.", err=True)
+        click.echo("Open connections and delegation tokens stay valid; --end-sessions ends them.", err=True)
 
 
 @app.command("delete")
 def user_delete(
-    where: Target, names: Annotated[list[str], typer.Argument(autocompletion=completion.users)], yes: Yes = False
+    where: Target, names: Annotated[list[str], Argument(complete=completion.users)], yes: Yes = False
 ) -> None:
     """Delete users, with their connections and delegation tokens. Their ACLs remain. Without `--yes`, only show them.
 
     Example: `sprawl-admin user delete alice --yes`
     """
     if not yes:
-        typer.echo(f"would delete {', '.join(names)}; --yes does it", err=True)
+        click.echo(f"would delete {', '.join(names)}; --yes does it", err=True)
         return
     run(where, lambda session: delete_users(session, names))
-    typer.echo(f"deleted {', '.join(names)}")
+    click.echo(f"deleted {', '.join(names)}")
 
 
 def _read_password() -> str:
     if sys.stdin.isatty():
-        password: str = typer.prompt("Password", hide_input=True, confirmation_prompt=True)
+        password: str = click.prompt("Password", hide_input=True, confirmation_prompt=True)
     else:
         try:
             password = first_line()

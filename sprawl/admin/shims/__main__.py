@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import signal
 import sys
-from typing import Final, NoReturn
+from typing import NoReturn
 
-import typer
+import click
 
+from sprawl.admin.errors import INTERRUPTED, CommandExit
 from sprawl.admin.output import accept_all_characters
 from sprawl.admin.shims import api_versions, configs, console, consumer_groups, topics
 from sprawl.operations.errors import REFUSED, USAGE
@@ -22,25 +23,22 @@ COMMANDS = {
     "kafka-console-consumer": console.consume,
 }
 
-_INTERRUPTED: Final = 130
-"""Exit code that shells use for Ctrl-C."""
-
 
 def main(words: list[str]) -> int:
     if not words or words[0] not in COMMANDS:
-        typer.echo(f"Error: one of {', '.join(COMMANDS)}", err=True)
+        click.echo(f"Error: one of {', '.join(COMMANDS)}", err=True)
         return USAGE
     try:
         COMMANDS[words[0]](words[1:])
-    except typer.Exit as leaving:
+    except CommandExit as leaving:
         return leaving.exit_code
     except KeyboardInterrupt:
-        return _INTERRUPTED
+        return INTERRUPTED
     except BrokenPipeError:  # `head` has seen enough, which is no failure for Kafka's commands
         sys.stdout = None  # or Python would flush it once more, and complain
     except OSError as problem:  # the disk under standard output is full
         sys.stdout = None
-        typer.echo(f"Error: {problem}", err=True)
+        click.echo(f"Error: {problem}", err=True)
         return REFUSED
     return 0
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-import typer
+import click
 
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import parser, target_of
@@ -28,7 +28,7 @@ def main(words: Sequence[str]) -> None:
         return lines
 
     for line in run(target_of(given), work):
-        typer.echo(line)
+        click.echo(line)
 
 
 def version_line(key: int, offered: VersionRange) -> str:

@@ -6,7 +6,7 @@ import argparse
 from collections.abc import Sequence
 from typing import Final
 
-import typer
+import click
 
 from sprawl.admin.errors import fail
 from sprawl.admin.kafka_flags import other_command, split_settings
@@ -54,7 +54,7 @@ def main(words: Sequence[str]) -> None:
         return [line for name in names for line in await _described(session, kind, name, everything=given.all)]
 
     for line in run(target_of(given), work):
-        typer.echo(line)
+        click.echo(line)
 
 
 def _flags() -> argparse.ArgumentParser:

@@ -13,7 +13,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import Final
 
-import typer
+import click
 
 from sprawl.admin.client_settings import BadSettings, read_properties
 from sprawl.admin.errors import fail
@@ -148,14 +148,14 @@ def consume(words: Sequence[str]) -> None:
             found = Reader(session, begin, committed=committed).records(follow=True)
         async with aclosing(_until_quiet(found, given.timeout_ms)) as records:
             async for (_, partition), record in records:
-                typer.echo(line_of(partition, record, properties).encode("utf-8", "surrogateescape"), nl=False)
+                click.echo(line_of(partition, record, properties).encode("utf-8", "surrogateescape"), nl=False)
                 shown += 1
                 if shown == given.max_messages:
                     break
 
     with suppress(KeyboardInterrupt):
         run(target_of(given, client), work, once=True)
-    typer.echo(f"Processed a total of {shown} messages", err=True)
+    click.echo(f"Processed a total of {shown} messages", err=True)
 
 
 async def _until_quiet(records: Records, milliseconds: int | None) -> Records:

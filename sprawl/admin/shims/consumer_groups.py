@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import typer
+import click
 
-from sprawl.admin.errors import fail
+from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.session import Session, run
 from sprawl.admin.shims.flags import add_switches, columns, one_action, parser, target_of
 from sprawl.config.groups import duration_ms
@@ -48,9 +48,9 @@ def main(words: Sequence[str]) -> None:
         work = delete_offsets(given)
     told = run(target_of(given), work or partial(_SIMPLE[action], given=given))
     for line in told.lines:
-        typer.echo(line, err=isinstance(line, Aside))
+        click.echo(line, err=isinstance(line, Aside))
     if told.exit_code:
-        raise typer.Exit(told.exit_code)
+        raise CommandExit(told.exit_code)
 
 
 def _flags() -> argparse.ArgumentParser:
@@ -230,7 +230,7 @@ def reset_offsets(given: argparse.Namespace) -> Callable[[Session], Awaitable[To
     if not given.from_file and bool(given.topic) == given.all_topics:
         fail("one of --all-topics, --topic", USAGE)
     if not given.execute and not given.dry_run:
-        typer.echo("nothing is changed without --execute", err=True)
+        click.echo("nothing is changed without --execute", err=True)
     planned = read_plan(given.from_file) if given.from_file else {}
 
     async def work(session: Session) -> Told:

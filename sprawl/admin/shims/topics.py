@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-import typer
+import click
 
 from sprawl.admin.errors import fail
 from sprawl.admin.options import settings_in
@@ -63,7 +63,7 @@ def main(words: Sequence[str]) -> None:
         return []
 
     for line in run(target_of(given), work):
-        typer.echo(line)
+        click.echo(line)
 
 
 async def _create(session: Session, given: argparse.Namespace) -> list[str]:
@@ -181,6 +181,6 @@ def get_offsets(words: Sequence[str]) -> None:
 
     lines, left_out = run(target_of(given), work)
     for line in lines:
-        typer.echo(line)
+        click.echo(line)
     for name in left_out:
-        typer.echo(f"{name} has no leader, and is left out", err=True)
+        click.echo(f"{name} has no leader, and is left out", err=True)

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from typer.testing import CliRunner
+from click.testing import CliRunner
 
 from sprawl.admin import cli
 from sprawl.testing import Cluster
