@@ -10,12 +10,8 @@ TOOLS := $(VENV)/.tools-installed
 OLDEST := $(VENV)/oldest
 NEWEST := $(VENV)/newest
 LOCK := deploy/constraints.txt
-# Python compiles what is imported, once it is; pip would compile all there is, for a minute.
-PIP := $(BIN)/python -m pip install --quiet --disable-pip-version-check --no-compile --use-pep517
-# uv installs the 170 packages of `dev` with a third of pip's CPU time. It does not read the settings of pip.
+# uv does not read the settings of pip.
 INDEX = $(addprefix --default-index ,$(or $(PIP_INDEX_URL),$(shell $(BIN)/python -m pip config get global.index-url 2>/dev/null)))
-# What a start imports: shells and containers may forbid Python to keep what it compiles (PYTHONDONTWRITEBYTECODE).
-COMPILE := $(BIN)/python -c 'import sprawl.node.node, sprawl.server.process, sprawl.server.commands, sprawl.gossip.gossip, sprawl.operations.record_reading'
 # Sets `build` to the compiled copy of the sources as they are now, or to nothing without a C compiler.
 COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
 WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
@@ -50,36 +46,26 @@ $(BIN)/python:
 		echo "Install one, or name it: make PYTHON=/path/to/python3.12 ..."; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
 		echo "This Python cannot make virtual environments. On Debian and Ubuntu: sudo apt-get install python3-venv"; exit 1; }
-	$(PYTHON) -m venv $(VENV)
-
-# An editable install is never compiled, so its build needs no mypy.
-$(BROKER) $(TOOLS): export SPRAWL_COMPILE := 0
+	@$(PYTHON) -m venv --without-pip $(VENV)
 
 $(BROKER): pyproject.toml $(LOCK) | $(BIN)/python
-	@echo "Installing Sprawl and what it needs into $(VENV): a minute or two, this once."
-	@$(PIP) --constraint $(LOCK) --editable '.[compile,sql]'
-	@$(COMPILE)
+	@echo "Installing Sprawl into $(VENV)..." >&2
+	@$(BIN)/python -m tools.environment
 	@touch $@
 
 $(TOOLS): pyproject.toml $(LOCK) | $(BIN)/python
-	@echo "Installing Sprawl and all that its tests need into $(VENV): a minute or two, this once."
-	@$(PIP) --constraint $(LOCK) uv && $(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) \
-		--constraint $(LOCK) --build-constraints $(LOCK) --editable '.[dev]' \
-		|| $(PIP) --constraint $(LOCK) --editable '.[dev]'
-	@$(COMPILE)
+	@echo "Installing Sprawl and its test dependencies into $(VENV)..." >&2
+	@$(BIN)/python -m tools.environment dev
 	@touch $(BROKER) $@
 
 setup: $(TOOLS) ## create .venv with all dependencies
 
-# The compiler has its own shell, because the broker counts the age of its process as the time of its start.
-start: $(BROKER) ## start a broker on 127.0.0.1:9092
-	@$(BIN)/python -m tools.compiled > $(VENV)/.build-$$PPID || echo "Starting without compiled code."
-	@build=$$(cat $(VENV)/.build-$$PPID); rm $(VENV)/.build-$$PPID; \
-	$(WITH_BUILD) exec $(BIN)/sprawl start --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
+start: $(BROKER) ## start a broker on 127.0.0.1:9092; `make compiled start` waits for the compiled build
+	@exec $(BIN)/python -m tools.launch start --summary --data-dir $(DATA) --listeners $(LISTENERS) --http $(HTTP) \
 		--set auto.create.topics.enable=true $(if $(BUCKET),--bucket "$(BUCKET)") $(ARGS)
 
-demo: $(BROKER) ## three nodes, a shop, a foreseen hotspot and a killed node, in ten minutes
-	@exec $(BIN)/sprawl demo $(ARGS)
+demo: $(BROKER) ## run a ten-minute demo: three brokers, a predicted hotspot and a failover
+	@exec $(BIN)/python -m tools.launch demo $(ARGS)
 
 hello: $(BROKER) ## write a record to this broker, and read it
 	$(BIN)/sprawl-admin topic create hello --if-not-exists
@@ -144,7 +130,9 @@ minio: | $(BIN)/python ## build MinIO for tests, unless it is installed (needs G
 emulators: | $(BIN)/python ## fetch fake-gcs-server and Azurite, for tests of gs:// and az:// (needs Go and npm)
 	$(BIN)/python -m tools.emulators
 
-compiled: $(TOOLS) ## compile the data path, and print the directory for PYTHONPATH
+# A training run starts brokers with the test harness.
+compiled: $(if $(filter trained,$(SPRAWL_COMPILE)),$(TOOLS),$(BROKER)) ## wait for the compiled build, and print its directory for PYTHONPATH
+	@$(BIN)/python -m tools.environment --deferred
 	@$(BIN)/python -m tools.compiled
 
 compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled broker, and write the matrix
@@ -171,7 +159,7 @@ lock: $(TOOLS) ## pin the libraries for tests, the container and releases; ARGS=
 		--no-header --no-annotate --no-emit-package sprawl-broker --output-file $(LOCK) $(ARGS)
 
 release: $(TOOLS) ## build wheels, source archive, chart, list of components and checksums in dist/
-	@$(PIP) --constraint $(LOCK) --editable '.[release]'
+	@$(BIN)/python -m tools.environment release
 	$(BIN)/python -m tools.release
 
 clean: ## remove .venv, caches and build output, but not data/

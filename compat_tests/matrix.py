@@ -76,6 +76,7 @@ OTHERS = (
     "compaction",
     "compiled",
     "formats",
+    "installs",
     "logins",
     "programs",
     "registry",

@@ -116,6 +116,8 @@ def test_the_pytest_plugin_comes_with_the_wheel(installed: Path, tmp_path: Path)
         "import sprawl\n"
         "def test_it(sprawl_cluster):\n"
         "    sprawl_cluster.create_topic('orders')\n"
+        "    assert '@pytest_ar' not in vars(sprawl.testing.cluster), 'its assertions are rewritten'\n"
+        "    assert '@pytest_ar' in globals()\n"
         f"    assert sprawl.__file__.startswith({str(installed.parent)!r})\n"
     )
     assert "1 passed" in run(installed / "python", "-m", "pytest", "-q", "-p", "no:cacheprovider", cwd=tmp_path)

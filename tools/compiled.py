@@ -10,7 +10,9 @@ See docs/decisions/0029-compiled-data-path.md.
 from __future__ import annotations
 
 import argparse
+import compileall
 import contextlib
+import hashlib
 import io
 import os
 import shlex
@@ -19,14 +21,14 @@ import subprocess
 import sys
 import sysconfig
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from tools.built_once import built_once
+from tools.built_once import built_once, place_of
 
 if TYPE_CHECKING:
     from setuptools import Extension
@@ -108,6 +110,7 @@ MODULES: Final = """
 SWITCH: Final = "SPRAWL_COMPILE"
 TRAINED: Final = "trained"
 _TOP: Final = Path(__file__).resolve().parents[1]
+_CACHE: Final = "build/compiled"
 _PACKAGES: Final = {"sprawl": "sprawl", "sprawl_protocol": "protocol/sprawl_protocol"}
 _MYPY_OPTIONS: Final = (
     "--config-file=",
@@ -150,30 +153,54 @@ def obstacle() -> str | None:
     return None
 
 
+def existing_build() -> Path | None:
+    """Returns the build that `main` would print, if it is already complete. Runs no compiler."""
+    try:
+        toolchain = _toolchain("2", trained=os.environ.get(SWITCH) == TRAINED)
+    except CompilerError:
+        return None
+    build = place_of(_TOP / _CACHE, [Path(__file__)], _identity(_sources(_TOP), toolchain))
+    return build if build.exists() else None
+
+
 def compiled_build(top: Path = _TOP, optimization: str = "2", *, trained: bool = False) -> Path:
     """Returns the build of the sources below `top` as they are now; a new one is made. Raises `CompilerError`."""
-    cache = top / "build/compiled"
-    try:
-        toolchain = f"{sys.version} {sysconfig.get_platform()} mypy {version('mypy')} -O{optimization} {trained=}"
-    except PackageNotFoundError:
-        raise CompilerError("mypy is not installed: install Sprawl with the extra 'compile'") from None
-    files = {
-        Path(package, path.relative_to(top / folder)): path
-        for package, folder in _PACKAGES.items()
-        for path in sorted((top / folder).rglob("*"))
-        if path.is_file() and "__pycache__" not in path.parts
-    }
+    cache = top / _CACHE
+    toolchain = _toolchain(optimization, trained=trained)
+    sources = _sources(top)  # read once, so that an edit during the build cannot get into it
 
     def build(tree: Path) -> None:
-        print("Compiling the data path: a few minutes, once. SPRAWL_COMPILE=0 runs without it.", file=sys.stderr)
-        for name, path in files.items():
+        print("Compiling the data path, which takes a few minutes. SPRAWL_COMPILE=0 turns this off.", file=sys.stderr)
+        for name, content in sources.items():
             (tree / name).parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy(path, tree / name)
+            (tree / name).write_bytes(content)
         compile_c = partial(_compile_trained, tree) if trained else _compile_c
         extensions = _extensions(tree, cache / "extensions", optimization, toolchain, compile_c)
         shutil.copytree(extensions, tree, dirs_exist_ok=True)
+        compileall.compile_dir(tree, quiet=1)  # otherwise the first start with this build takes seconds longer
 
-    return built_once(cache, [Path(__file__), *files.values()], build, f"{toolchain} {MODULES} {list(map(str, files))}")
+    return built_once(cache, [Path(__file__)], build, _identity(sources, toolchain))
+
+
+def _toolchain(optimization: str, *, trained: bool) -> str:
+    try:
+        return f"{sys.version} {sysconfig.get_platform()} mypy {version('mypy')} -O{optimization} {trained=}"
+    except PackageNotFoundError:
+        raise CompilerError("mypy is not installed: install Sprawl with the extra 'compile'") from None
+
+
+def _sources(top: Path) -> dict[Path, bytes]:
+    return {
+        Path(package, path.relative_to(top / folder)): path.read_bytes()
+        for package, folder in _PACKAGES.items()
+        for path in sorted((top / folder).rglob("*"))
+        if "__pycache__" not in path.parts and path.is_file()
+    }
+
+
+def _identity(sources: Mapping[Path, bytes], toolchain: str) -> str:
+    digests = [f"{name} {hashlib.sha256(content).hexdigest()}" for name, content in sources.items()]
+    return f"{toolchain} {MODULES} {digests}"
 
 
 def _extensions(
@@ -183,7 +210,7 @@ def _extensions(
     from mypyc.build import mypycify
 
     paths = [module.replace(".", "/") + ".py" for module in MODULES]
-    with tempfile.TemporaryDirectory() as scratch, contextlib.chdir(tree):
+    with tempfile.TemporaryDirectory(dir=tree.parent) as scratch, contextlib.chdir(tree):
         try:
             with contextlib.redirect_stdout(io.StringIO()) as messages:
                 extensions = mypycify(

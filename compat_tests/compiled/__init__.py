@@ -1,1 +1,1 @@
-"""The compiled build: it behaves as its source does, and reaches users through wheels and `make start`."""
+"""The compiled build: it behaves as its source does, and reaches users through wheels."""

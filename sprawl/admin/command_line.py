@@ -26,6 +26,7 @@ _LAST_COUNTS: Final = frozenset(("bootstrap", "http", "output", "timeout", "watc
 _CREATE: Final = ("create", "add")
 _ANY_BYTES: Final = frozenset(("headers", "key", "separator", "value"))
 """Parameters with parts of records, which need not be UTF-8."""
+_HELP_SETTINGS: Final[dict[str, Any]] = {"max_content_width": 120, "help_option_names": ["--help", "-h"]}
 _MODULES: Final = "sprawl.admin.commands"
 
 
@@ -81,7 +82,7 @@ class CommandGroup(click.Group):
     """Lists its commands in the order of their declaration, and builds only those that are looked up."""
 
     def __init__(self, name: str, command_set: CommandSet | None = None, **settings: Any) -> None:
-        super().__init__(name, **settings)
+        super().__init__(name, context_settings=_HELP_SETTINGS, **settings)
         self._declared: dict[str, DeclaredCommand] = dict(command_set.declared) if command_set else {}
 
     def get_help(self, ctx: click.Context) -> str:
@@ -100,7 +101,7 @@ class CommandGroup(click.Group):
         if cmd_name in self._declared and cmd_name not in self.commands:
             declared = self._declared[cmd_name]
             function = self._adapted(declared.function)
-            self.add_command(Command(cmd_name, callback=function, params=parameters_of(function), help=declared.help))
+            self.add_command(Command(cmd_name, _HELP_SETTINGS, function, parameters_of(function), declared.help))
         return super().get_command(ctx, cmd_name)
 
     def resolve_command(
@@ -160,9 +161,7 @@ class TopLevelGroup(CommandGroup):
     """The root of a program. It adds `--version` and shell completion, and owns the exit code."""
 
     def __init__(self, *args: Any, version: str, **settings: Any) -> None:
-        super().__init__(
-            *args, context_settings={"max_content_width": 120, "help_option_names": ["--help", "-h"]}, **settings
-        )
+        super().__init__(*args, **settings)
         click.version_option(version, message="%(version)s", help="Print the version.")(self)
         self.params += shell_completion.options()
 

@@ -17,6 +17,7 @@ import msgspec
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import attribute, definitions_of, parse_value, text_of
 from sprawl.config.tables import can_write_tables
+from sprawl.extras import is_installing
 from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.metadata.own_settings import setting_records, topics_that_set
 from sprawl.metadata.records import MetadataRecord
@@ -69,7 +70,7 @@ def kept_label(config: BrokerConfig) -> str:
         tier=config.sprawl_tier_url if config.remote_log_storage_system_enable else None,
         second_region=config.sprawl_tier_replica_url,
         tables=config.table_url,
-        writes_tables=can_write_tables(),
+        writes_tables=is_installing("tables") or can_write_tables(),
         defaults={name: config.given[name] for name in _NAMES if name in config.given},
     )
     return msgspec.json.encode(own).decode()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.contract.nodes import COMMIT_TABLE
 from sprawl.contract.topics import OneTopic
+from sprawl.extras import is_installing
 from sprawl.metadata.own_settings import topics_that_set
 from sprawl.metadata.recoveries import recoveries_of
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -109,6 +110,8 @@ class TablesFeature(NodeFeature):
             await node.until_topic(TABLE_MODE, lambda own: own.has_table)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._unwritten.run(self.cluster))
+            while is_installing("tables"):
+                await sleep(1)
             if node.config.sprawl_table_worker and can_write_tables():
                 tasks.create_task(self._write())
 

@@ -13,7 +13,7 @@ from typing import Any, Final, Protocol
 from uuid import UUID
 
 from sprawl.runtime import Runtime
-from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema, needs_extra
+from sprawl.schemas.errors import ExtraInstalling, RegistryError, SchemaError, UnknownSchema, needs_extra
 from sprawl.schemas.framing import Framed, Header, RecordPart, SchemaId, SchemaName, frame
 from sprawl.schemas.registry import Schema, SchemaRegistry
 from sprawl.schemas.topic_subjects import TopicPart, TopicSubjects
@@ -56,6 +56,8 @@ class CompiledSchemas:
                 del self._codecs[next(iter(self._codecs))]
             self._codecs[named] = await self._runtime.in_thread(partial(compiled, found, references))
         codec = self._codecs[named]
+        if isinstance(codec, ExtraInstalling):
+            del self._codecs[named]
         if isinstance(codec, SchemaError):
             raise SchemaError(str(codec))
         return codec

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from sprawl.extras import install_advice
+from sprawl.extras import install_advice, is_installing
 
 
 class SchemaError(ValueError):
@@ -28,10 +28,15 @@ class UnknownSchema(RegistryError):
     """The registry does not have the schema. Asking again is useless."""
 
 
+class ExtraInstalling(SchemaError):
+    """The library for a schema's format is still being installed, so this error must not be cached."""
+
+
 @contextmanager
 def needs_extra(format_name: str) -> Iterator[None]:
     """Imports stand within the block. Raises `SchemaError` if one fails."""
     try:
         yield
     except ImportError:
-        raise SchemaError(f"{format_name} needs an extra: {install_advice('schemas')}") from None
+        error = ExtraInstalling if is_installing("schemas") else SchemaError
+        raise error(f"{format_name} needs an extra: {install_advice('schemas')}") from None

@@ -10,6 +10,7 @@ import enum
 import os  # noqa: TID251 - a temporary cluster takes the place of this process
 import sys
 from pathlib import Path
+from shutil import which  # noqa: TID251 - only for the summary
 from typing import Annotated, Final, NoReturn
 
 import click
@@ -46,6 +47,7 @@ from sprawl.server.options import (
     placeholders,
     read,
 )
+from sprawl.server.start_summary import start_summary
 
 FAILED: Final = 1
 _BUILD: Final = "compiled" if IS_COMPILED else "not compiled"
@@ -132,6 +134,9 @@ def start(
     insecure: Annotated[
         bool, Option("--insecure", help="Allow listening beyond this machine without TLS and authentication.")
     ] = False,
+    summary: Annotated[
+        bool, Option("--summary", help="Print the addresses and the data directory first. The default on a terminal.")
+    ] = False,
 ) -> None:
     """Start one or several nodes, and serve until SIGTERM or Ctrl-C.
 
@@ -165,6 +170,8 @@ def start(
         follow_config=_text(follow_config),
         insecure="true" if insecure else None,
     )
+    if summary or (sys.stdout and sys.stdout.isatty()):
+        click.echo(start_summary(loaded.config, _admin_program()))
     if nodes == "auto" and has_single_node(loaded.config):
         click.echo(
             f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "
@@ -182,6 +189,14 @@ def start(
         fail(f"--nodes {nodes}: must be a number from 1 on, or `auto`.", USAGE)
     with wrong_usage(ConfigError):
         raise CommandExit(supervisor.run(loaded, "auto" if nodes == "auto" else int(nodes), restart=restart))
+
+
+def _admin_program() -> str:
+    """Returns the shortest way to run the `sprawl-admin` of this installation."""
+    program = Path(sys.argv[0]).absolute().with_name("sprawl-admin")
+    if not program.exists() or which(program.name) == str(program):
+        return program.name
+    return min(str(program), f"./{os.path.relpath(program)}", key=len)
 
 
 def _run_temporary(nodes: str, file: Path | None, pairs: list[str]) -> NoReturn:

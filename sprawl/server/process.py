@@ -18,6 +18,7 @@ import sys
 from asyncio.tasks import sleep
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.collectors.process import ProcessMetrics, capacity_seconds, seconds_since_start
@@ -77,7 +78,7 @@ def run(loaded: Loaded, lifeline: int | None = None) -> int:
     if config.exposed:
         log.warning(_BANNER, "; ".join(config.exposed))
     if not IS_COMPILED:
-        log.info("this build is not compiled, so small batches take more CPU time: install a compiled wheel")
+        log.info("the data path is not compiled, so small batches use more CPU time (see docs/packaging.md)")
     try:
         check_single(config)
         if must_join(config):
@@ -292,9 +293,8 @@ class _NodeProcess:
             if self._config.http_is_optional:
                 raise _DefaultHttpRefused(f"{where} is not available ({problem.strerror})") from problem
             raise
-        log.info(
-            "console, HTTP API and metrics on %s://%s", "http" if tls is None else "https", address(where.host, port)
-        )
+        url = replace(where, port=port).url
+        log.info("console on %s/console/ (HTTP API, schema registry and metrics on %s)", url, url)
         return server
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from urllib.parse import parse_qsl
 
 from sprawl.api.problems import Problem
+from sprawl.config.tables import can_write_tables
 from sprawl.extras import install_advice
 from sprawl.metadata.image import ConfigKind
 from sprawl.metadata.own_settings import topic_settings
@@ -27,7 +28,6 @@ _PREFIX: Final = "/iceberg/v1/"
 _TOKENS: Final = f"{_PREFIX}oauth/tokens"
 _NO_LOGIN: Final = "Bearer None"
 """pyiceberg sends this if it has no credentials."""
-_NO_TABLES: Final = f"this node writes no tables: set sprawl.table.mode on a topic, and run {install_advice('tables')}"
 
 
 class TablesHttp:
@@ -66,7 +66,8 @@ class TablesHttp:
             raise Problem(503, OLD_RIGHTS, Retry_After="1")
         tables = await services.tables.begun()
         if tables is None:
-            raise Problem(503, _NO_TABLES)
+            step = "set sprawl.table.mode on a topic" if can_write_tables() else install_advice("tables")
+            raise Problem(503, f"table support is not active: {step}")
         from sprawl.tables.metadata_json import encoded
         from sprawl.tables.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 import itertools
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from importlib.machinery import ModuleSpec, PathFinder
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -24,6 +25,24 @@ _TOPIC_NAME = 200
 """Longest name of a test's topic; Kafka allows 249 characters."""
 _NUMBERS = pytest.StashKey[Iterator[int]]()
 """Keeps topics of a session apart, because their names cannot contain all characters of test parameters."""
+
+
+class _WithoutAssertionRewriting:
+    """Finds Sprawl's modules before pytest's import hook does.
+
+    pytest rewrites the assertions in every module of a distribution that has a plugin. For the broker, that would
+    triple the time to start the first cluster in a new environment, because the installer's bytecode goes unused.
+    """
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, target: object = None) -> ModuleSpec | None:
+        return PathFinder.find_spec(name, path) if name.partition(".")[0] in ("sprawl", "sprawl_protocol") else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    finder = _WithoutAssertionRewriting()
+    sys.meta_path.insert(0, finder)
+    early_config.add_cleanup(lambda: sys.meta_path.remove(finder))
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -51,7 +70,7 @@ def pytest_exception_interact(node: pytest.Item | pytest.Collector) -> None:
         return
     fixtures = node.funcargs or {}
     clusters: list[Any] = [fixtures[name] for name in ("sprawl_cluster", "sprawl_session") if name in fixtures]
-    addresses = [member.http_url for cluster in clusters for member in cluster.nodes if member.serving]
+    addresses = [f"{member.http_url}/console/" for cluster in clusters for member in cluster.nodes if member.serving]
     if not addresses:
         return
     capture = node.config.pluginmanager.getplugin("capturemanager")

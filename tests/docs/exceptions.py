@@ -26,7 +26,7 @@ NOT_RUN = {
     r"^sprawl-admin link |--follow": "takes another Kafka cluster; compat_tests/admin/test_link.py has one",
     r"\bregistry:8081\b|orders --value-schema": "takes a schema registry; tests/admin/test_record_schemas.py has one",
     r"\bdoctor --strict --wait\b": "would wait for what this page breaks; tests/admin/test_doctor.py waits",
-    r"\bpip install\b": "asks a package registry; tests/test_packaging.py installs without one",
+    r"\bpip install\b|^(uvx|pipx) ": "needs a package index; compat_tests/installs installs from one",
 }
 """Reasons by pattern of the command, without the variables in front of it."""
 

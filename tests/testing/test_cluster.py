@@ -296,6 +296,7 @@ def test_invalid_cluster_calls_are_refused() -> None:
 
 def test_a_kill_under_requests_gives_the_suite_no_warning(recwarn):
     all_metadata = struct.pack(">ihhihi", 14, 3, 1, 1, -1, -1)
+    gc.freeze()  # keeps the garbage of earlier tests, and its warnings, out of the collection below
     with Cluster(1, in_memory=True) as cluster:
         node = cluster.node(1)
         with socket.create_connection((node.host, node.port)) as client:
@@ -303,4 +304,4 @@ def test_a_kill_under_requests_gives_the_suite_no_warning(recwarn):
             assert client.recv(1)
             node.kill()
     gc.collect()
-    assert not [warning for warning in recwarn if "never awaited" in str(warning.message)]
+    assert not [str(warning.message) for warning in recwarn if "never awaited" in str(warning.message)]

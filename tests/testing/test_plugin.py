@@ -100,7 +100,7 @@ def test_the_shared_cluster_takes_settings_is_reset_and_shows_its_console_after_
     with subprocess.Popen(command, cwd=tmp_path, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as run:
         address = next(line for line in run.stdout if "Sprawl's console" in line).split()[-1]
         assert "<html" in urlopen(address, timeout=60).read().decode()
-        assert b"evidence" in urlopen(f"{address}/v1/topics", timeout=60).read()
+        assert b"evidence" in urlopen(address.replace("/console/", "/v1/topics"), timeout=60).read()
         assert "1 failed, 1 passed" in run.communicate("\n")[0]
 
 

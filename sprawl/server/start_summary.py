@@ -1,0 +1,38 @@
+"""The summary that `sprawl start` prints before its log, for a user at a terminal."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from sprawl import __version__
+from sprawl.config.broker import BrokerConfig
+from sprawl.config.listeners import address
+
+_FROM_THE_LOG: Final = "a free port, listed in the log below"
+
+
+def start_summary(config: BrokerConfig, admin_program: str) -> str:
+    listener = config.endpoints[0]
+    port = listener.advertised_port or listener.port
+    bootstrap = address(_reachable(listener.advertised_host or listener.host), port)
+    if config.http is None:
+        console = "off (--http turns it on)"
+    elif config.http.port == 0:
+        console = _FROM_THE_LOG
+    else:
+        console = f"{replace(config.http, host=_reachable(config.http.host)).url}/console/"
+    next_command = shlex.join([admin_program, "cluster", "describe", "-b", bootstrap if port else "HOST:PORT"])
+    return (
+        f"Starting Sprawl {__version__}. Press Ctrl-C to stop it.\n\n"
+        f"  Bootstrap server  {bootstrap if port else _FROM_THE_LOG}\n"
+        f"  Console           {console}\n"
+        f"  Data directory    {Path(config.data_dir).absolute()}\n"
+        f"  Try next          {next_command}\n"
+    )
+
+
+def _reachable(host: str) -> str:
+    return {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)  # noqa: S104 - replaced, not bound

@@ -1,0 +1,96 @@
+"""The installer falls back to pip, repairs interrupted steps, and never exposes a half-installed extra."""
+
+from __future__ import annotations
+
+import sys
+import sysconfig
+from contextlib import nullcontext
+from pathlib import Path
+
+import pytest
+
+from sprawl.extras import install_advice, is_installing
+from tools import environment
+
+
+class Installers:
+    """Stands in for uv and pip."""
+
+    def __init__(self, prefix):
+        self.prefix = prefix
+        self.commands = []
+        self.broken = set()
+        self.while_running = lambda: None
+
+    def __call__(self, command, **variables):
+        installer = "uv" if command[0].endswith("/uv") else "pip"
+        self.commands.append([installer, *command])
+        if "--target" in command:
+            target = Path(command[command.index("--target") + 1])
+            target.mkdir(exist_ok=True)
+            (target / f"library-{len(self.commands)}").touch()
+        self.while_running()
+        return installer not in self.broken
+
+    def libraries(self):
+        return [path.name for path in (self.prefix / "extras/sql").iterdir()]
+
+
+def interrupt():
+    raise KeyboardInterrupt
+
+
+@pytest.fixture
+def installers(tmp_path, monkeypatch):
+    fake = Installers(tmp_path)
+    (tmp_path / "uv").touch()
+    monkeypatch.setattr(sys, "prefix", str(tmp_path))
+    monkeypatch.setattr(sysconfig, "get_path", lambda name: str(tmp_path))
+    monkeypatch.setattr(environment.subprocess, "Popen", lambda *_, **__: nullcontext())
+    monkeypatch.setattr(environment, "_succeeds", fake)
+    monkeypatch.setattr(environment, "_is_present", lambda extra: bool(fake.libraries()))
+    monkeypatch.setenv("UV_DEFAULT_INDEX", "http://127.0.0.1:1")
+    environment.install_project("")
+    fake.commands.clear()
+    return fake
+
+
+def test_pip_takes_over_when_uv_fails(installers):
+    installers.broken = {"uv"}
+    environment.install_project("dev")
+    assert [(command[0], command[-1]) for command in installers.commands] == [("uv", ".[dev]"), ("pip", ".[dev]")]
+    installers.broken = {"uv", "pip"}
+    with pytest.raises(environment.InstallError):
+        environment.install_project("dev")
+
+
+def test_an_interrupted_install_is_redone_once(installers):
+    installers.while_running = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        environment.install_project("")
+    installers.while_running = lambda: None
+    for is_redone in (True, False):
+        environment.install_project("")
+        assert ("--force-reinstall" in installers.commands[-1]) == is_redone
+
+
+def test_an_extra_appears_only_when_it_is_complete(installers):
+    installers.while_running = interrupt
+    with pytest.raises(KeyboardInterrupt):
+        environment.ensure_extra("sql")
+    assert (installers.libraries(), is_installing("sql")) == ([], False)
+    assert "pip install" in install_advice("tables")
+
+    observed = []
+    installers.while_running = lambda: observed.append((installers.libraries(), install_advice("tables")))
+    assert environment.ensure_extra("sql")
+    assert observed == [([], "it is still being installed in the background, so retry in a few seconds")]
+    assert installers.libraries() == ["library-2"]
+    assert any(word.startswith("jsonschema") for word in installers.commands[-1])
+    assert not environment.ensure_extra("sql")
+
+
+def test_a_new_lock_file_updates_an_installed_extra_before_the_start(installers):
+    environment.ensure_extra("sql")
+    environment.install_project("")
+    assert installers.libraries() == ["library-3"]
