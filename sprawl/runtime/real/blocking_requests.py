@@ -16,7 +16,6 @@ from typing import Any, Final, TypeVar
 
 from requests.adapters import HTTPAdapter
 from urllib3.connection import HTTPConnection, HTTPSConnection
-from urllib3.connectionpool import HTTPConnectionPool, HTTPSConnectionPool
 
 R = TypeVar("R")
 
@@ -74,24 +73,12 @@ class _AbortableTlsConnection(_AbortableConnection, HTTPSConnection):
     pass
 
 
-class _AbortablePool(HTTPConnectionPool):
-    ConnectionCls = _AbortableConnection
-
-
-class _AbortableTlsPool(HTTPSConnectionPool):
-    ConnectionCls = _AbortableTlsConnection
-
-
-_POOLS: Final = {"http": _AbortablePool, "https": _AbortableTlsPool}
+_ABORTABLE: Final[dict[type, type]] = {HTTPConnection: _AbortableConnection, HTTPSConnection: _AbortableTlsConnection}
 
 
 class AbortableAdapter(HTTPAdapter):
-    def init_poolmanager(self, *arguments: Any, **options: Any) -> None:
-        super().init_poolmanager(*arguments, **options)
-        self.poolmanager.pool_classes_by_scheme = _POOLS
-
-    def proxy_manager_for(self, proxy: str, **options: Any) -> Any:
-        manager = super().proxy_manager_for(proxy, **options)
-        if proxy.lower().startswith("http"):  # SOCKS has connections of its own
-            manager.pool_classes_by_scheme = _POOLS
-        return manager
+    def get_connection_with_tls_context(self, *arguments: Any, **options: Any) -> Any:
+        """Returns a pool that opens abortable connections. A SOCKS pool keeps its own connection class."""
+        pool: Any = super().get_connection_with_tls_context(*arguments, **options)
+        pool.ConnectionCls = _ABORTABLE.get(pool.ConnectionCls, pool.ConnectionCls)
+        return pool
