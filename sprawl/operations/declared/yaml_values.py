@@ -45,16 +45,21 @@ def documents(file: str, content: bytes) -> list[YamlValue]:
     return [root for root in roots if not root.is_null]
 
 
+class _QuotingDumper(yaml.SafeDumper):  # type: ignore[misc, unused-ignore]
+    """Has its own representer for strings, so that other users of `SafeDumper` are not affected."""
+
+
+def _quoted_if_needed(dumper: yaml.SafeDumper, text: str) -> yaml.Node:
+    is_misread = text.startswith(_CURLY_QUOTES) or _SPELLED_NUMBER.fullmatch(text) or not text.isprintable()
+    return dumper.represent_scalar("tag:yaml.org,2002:str", text, style='"' if is_misread else None)
+
+
+yaml.add_representer(str, _quoted_if_needed, Dumper=_QuotingDumper)
+
+
 def yaml_of(content: object) -> str:
     """Returns YAML in which `documents` finds the same texts again."""
-
-    def quoted_if_needed(representer: yaml.representer.SafeRepresenter, text: str) -> yaml.Node:
-        is_misread = text.startswith(_CURLY_QUOTES) or _SPELLED_NUMBER.fullmatch(text) or not text.isprintable()
-        return representer.represent_scalar("tag:yaml.org,2002:str", text, style='"' if is_misread else None)
-
-    representer = yaml.representer.SafeRepresenter(sort_keys=False)
-    representer.yaml_representers = {**representer.yaml_representers, str: quoted_if_needed}
-    return str(yaml.serialize(representer.represent_data(content), allow_unicode=True))
+    return str(yaml.dump(content, Dumper=_QuotingDumper, sort_keys=False, allow_unicode=True))
 
 
 @dataclass(frozen=True, slots=True)
