@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import tomllib
 from importlib.metadata import files
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,8 @@ class CompilingHook(BuildHookInterface):
         """Returns the compiler's packages, which an installer then adds to the environment of the build."""
         command = [sys.executable, "-c", "from tools.compiled import obstacle; raise SystemExit(bool(obstacle()))"]
         can_compile = subprocess.run(command, cwd=self.root, check=False).returncode == 0
-        return self.metadata.core.optional_dependencies["compile"] if can_compile else []
+        project = tomllib.loads(Path(self.root, "pyproject.toml").read_text(encoding="utf-8"))["project"]
+        return project["optional-dependencies"]["compile"] if can_compile else []
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:
         if version == "editable":  # runs the checkout, so that every edit counts
