@@ -28,13 +28,13 @@ from sprawl_protocol.primitives import (
 )
 
 _FIXED: Final = {
-    "int8": Fixed(construct.Int8sb),
-    "int16": Fixed(construct.Int16sb),
-    "uint16": Fixed(construct.Int16ub),
-    "int32": Fixed(construct.Int32sb),
-    "uint32": Fixed(construct.Int32ub),
-    "int64": Fixed(construct.Int64sb),
-    "float64": Fixed(construct.Float64b),
+    "int8": Fixed("b"),
+    "int16": Fixed("h"),
+    "uint16": Fixed("H"),
+    "int32": Fixed("l"),
+    "uint32": Fixed("L"),
+    "int64": Fixed("q"),
+    "float64": Fixed("d"),
     "boolean": Boolean(),
 }
 _UUID: Final = Uuid()
@@ -160,7 +160,7 @@ def construct_of(cls: type[Struct], version: int) -> Layout:
 def interpret(cls: type[Struct], buffer: bytes, version: int) -> Struct:
     """Parse by interpretation. Raises `ProtocolError`."""
     stream = io.BytesIO(buffer)
-    parsed = construct_of(cls, version)._parse(stream, None, "")
+    parsed: Struct | None = construct_of(cls, version).parse_stream(stream)
     if bytes_left(stream):
         raise ProtocolError(f"{bytes_left(stream)} bytes behind the end of {cls.__name__}")
     assert parsed is not None
@@ -169,7 +169,7 @@ def interpret(cls: type[Struct], buffer: bytes, version: int) -> Struct:
 
 def interpret_build(message: Struct, version: int) -> bytes:
     stream = io.BytesIO()
-    construct_of(type(message), version)._build(message, stream, None, "")
+    construct_of(type(message), version).build_stream(message, stream)
     return stream.getvalue()
 
 

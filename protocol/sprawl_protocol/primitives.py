@@ -102,19 +102,20 @@ class Length(construct.Construct):
 
 
 def _fixed(field: construct.FormatField, stream: io.BytesIO) -> Any:
-    if bytes_left(stream) < field.length:
-        raise ProtocolError(f"{field.length} bytes wanted where {bytes_left(stream)} are left")
+    size = field.sizeof()
+    if bytes_left(stream) < size:
+        raise ProtocolError(f"{size} bytes wanted where {bytes_left(stream)} are left")
     return field.parse_stream(stream)
 
 
 class Fixed(construct.Construct):
     """A number of fixed width, big-endian; `format` is struct's letter."""
 
-    def __init__(self, field: construct.FormatField) -> None:
+    def __init__(self, format: str) -> None:
         super().__init__()
-        self.field = field
-        self.format: str = field.fmtstr[-1]
-        self.size: int = field.length
+        self.field = construct.FormatField(">", format)
+        self.format = format
+        self.size: int = self.field.sizeof()
 
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> Any:
         return _fixed(self.field, stream)
@@ -128,7 +129,7 @@ class Boolean(Fixed):
     """One byte; anything but zero is true."""
 
     def __init__(self) -> None:
-        super().__init__(construct.Int8sb)
+        super().__init__("b")
 
     def _parse(self, stream: io.BytesIO, context: Any, path: str) -> bool:
         return bool(_fixed(self.field, stream))
