@@ -228,9 +228,7 @@ class GoogleCloudStorage:
         for scheme in ("http://", "https://"):
             self._for_tokens.mount(scheme, AbortableAdapter())
             session.mount(scheme, AbortableAdapter(pool_maxsize=_THREADS))
-        client = storage.Client(project=None, credentials=credentials, _http=session)
-        client._bucket_metadata_cache = None  # only for traces; its thread repeats requests, even after `close`
-        return session, client.bucket(self._bucket_name)
+        return session, _storage_client(credentials, session).bucket(self._bucket_name)
 
     def _refusal(self, key: str, status: int, message: str) -> StoreError:
         answered = f"{self.url} answered {status} for {key} ({message})"
@@ -253,6 +251,18 @@ class GoogleCloudStorage:
 
     def _no_bucket(self) -> NoSuchBucket:
         return NoSuchBucket(f"the bucket of {self.url} does not exist", "Create it, or correct the URL")
+
+
+def _storage_client(credentials: Any, session: Any) -> Any:
+    """Returns a client that sends all its requests through `session`, and none in the background.
+
+    This uses internals of google-cloud-storage, so pyproject.toml has an upper bound on it. The private parameter
+    `_http` is the only way to supply a session whose requests can be aborted. The bucket metadata cache only serves
+    tracing, and its thread retries requests even after `close`.
+    """
+    client = storage.Client(project=None, credentials=credentials, _http=session)
+    client._bucket_metadata_cache = None  # noqa: SLF001
+    return client
 
 
 def _accepted(answer: Any, also: int) -> Any:

@@ -195,8 +195,8 @@ def _evaluated_properties(validator: Any, value: Mapping[str, Any], schema: Any)
         return set(value)
     names = _named_properties(value, schema)
     for keyword in schema.keys() & {"$ref", "$dynamicRef", "$recursiveRef"}:
-        target = validator._resolver.lookup(schema[keyword])  # the library has no public way
-        names |= _evaluated_properties(validator.evolve(_resolver=target.resolver), value, target.contents)
+        target_validator, target = _follow_reference(validator, schema[keyword])
+        names |= _evaluated_properties(target_validator, value, target)
     parts = [part for keyword in ("allOf", "anyOf", "oneOf") for part in schema.get(keyword, ())]
     for keyword in schema.keys() & validator.VALIDATORS.keys() & {"dependentSchemas", "dependencies"}:
         parts += [part for name, part in schema[keyword].items() if name in value and not isinstance(part, list)]
@@ -207,6 +207,17 @@ def _evaluated_properties(validator: Any, value: Mapping[str, Any], schema: Any)
         if validator.evolve(schema=part).is_valid(value):
             names |= _evaluated_properties(validator, value, part)
     return names
+
+
+def _follow_reference(validator: Any, reference: str) -> tuple[Any, Any]:
+    """Returns a validator with the base URI of a reference's target, and the target schema.
+
+    This uses internals of jsonschema, which gives custom keywords no public access to the current base URI and dynamic
+    scope. Its own `unevaluatedProperties` is no alternative, because it matches patterns with `re`, without a timeout.
+    pyproject.toml therefore has an upper bound on jsonschema.
+    """
+    target = validator._resolver.lookup(reference)  # noqa: SLF001
+    return validator.evolve(_resolver=target.resolver), target.contents
 
 
 def _format(validator: Any, name: str, value: Any, schema: Any) -> Iterator[ValidationError]:
@@ -228,8 +239,8 @@ def _pattern(validator: Any, pattern: str, value: Any, schema: Any) -> Iterator[
 def _pattern_properties(validator: Any, patterns: Any, value: Any, schema: Any) -> Iterator[ValidationError]:
     if isinstance(value, dict):
         for pattern, part in patterns.items():
-            for name in filter(pattern_matcher(pattern), value):
-                yield from validator.descend(value[name], part, path=name, schema_path=pattern)
+            matching = dict.fromkeys(filter(pattern_matcher(pattern), value), part)
+            yield from _DRAFT_7["properties"](validator, matching, value, schema)
 
 
 def _unique_items(validator: Any, must_differ: bool, value: Any, schema: Any) -> Iterator[ValidationError]:
