@@ -103,7 +103,7 @@ search: $(TOOLS) ## run the property tests with new random examples
 	$(BIN)/pytest tests -n auto -m hypothesis $(PYTEST_ARGS)
 
 # Versions without a wheel for this Python are no choice: pip could not install them either, or would compile for minutes.
-COMPILED := cramjam crc32c cryptography google-re2 librt lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop zstandard
+COMPILED := aiohttp cramjam crc32c cryptography google-re2 librt lightgbm lz4 msgspec numpy pyyaml rocksdict uvloop zstandard
 $(OLDEST): pyproject.toml | $(TOOLS)
 	@rm -rf $@
 	@$(BIN)/uv pip install --quiet --python $(BIN)/python $(INDEX) --resolution lowest-direct \
