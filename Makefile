@@ -15,10 +15,11 @@ INDEX = $(addprefix --default-index ,$(or $(PIP_INDEX_URL),$(shell $(BIN)/python
 # Sets `build` to the compiled copy of the sources as they are now, or to nothing without a C compiler.
 COMPILED_BUILD := build=$$($(BIN)/python -m tools.compiled)
 WITH_BUILD := PYTHONPATH="$$build$${build:+$${PYTHONPATH:+:}}$$PYTHONPATH"
+CORES = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 PYTEST_ARGS ?=
-# `make test` runs the QUICK tests, and `make test-all` adds all others.
+# `make test` runs the QUICK tests, and `make test-all` adds all others except those marked `release`.
 QUICK := not needs and not long
-UNIT := $(BIN)/pytest tests -n auto --dist worksteal --timeout-method=thread
+UNIT := $(BIN)/pytest -n auto --dist worksteal --timeout-method=thread
 COMPAT := $(BIN)/pytest compat_tests -n auto --dist loadgroup --no-loadscope-reorder
 # Simulated worlds follow from their seed and from the order of sets, which Python otherwise draws for each process.
 # Threads of NumPy and LightGBM would spin while they wait for a core that other workers use.
@@ -33,7 +34,7 @@ LISTENERS ?= PLAINTEXT://127.0.0.1:9092
 HTTP ?= 127.0.0.1:9644
 
 .DEFAULT_GOAL := help
-.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest compat-rest oldest newest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
+.PHONY: help setup start demo hello check test test-all test-release lint unit unit-rest unit-cpu-bound compat-rest oldest newest search compiled compat kafka minio emulators kubernetes bench docs lock release clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-12s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -74,17 +75,17 @@ hello: $(BROKER) ## write a record to this broker, and read it
 
 check: lint test ## lint, and the quick tests
 
-test: $(TOOLS) ## the quick tests, within ten minutes: logic, simulated clusters, stored formats, Python clients
-	$(STEADY) $(UNIT) -m '$(QUICK)' $(PYTEST_ARGS); unit=$$?; \
-	$(COMPAT) -m '$(QUICK)' $(PYTEST_ARGS) && exit $$unit
+# One worker takes the clients' tests, which mostly wait, while the others keep the cores busy.
+test: $(TOOLS) ## the quick tests: logic, simulated clusters, stored formats, Python clients
+	$(STEADY) $(UNIT) compat_tests tests -m '$(QUICK)' $(PYTEST_ARGS)
 
-test-all: ## all checks of CI; goes on after a failure, and names all failures at the end
+test-all: ## all checks of CI; continues after a failure, and lists all failures at the end
 	@.ci/run --no-install
 
-test-release: newest search ## before a release: newest libraries, new examples, and a shuffled order
+test-release: newest search ## before a release: all rolling upgrades, newest libraries, new examples, and a shuffled order
 	seed=$$(date +%s); echo "--shuffle $$seed"; $(MAKE) --keep-going unit compat PYTEST_ARGS="--shuffle $$seed"
 
-lint: export MYPY_NUM_WORKERS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
+lint: export MYPY_NUM_WORKERS = $(CORES)
 lint: $(TOOLS) ## check style, types and imports
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -93,10 +94,14 @@ lint: $(TOOLS) ## check style, types and imports
 	$(BIN)/lint-imports
 
 unit: $(TOOLS) ## run all of tests/
-	$(STEADY) $(UNIT) $(PYTEST_ARGS)
+	$(STEADY) $(UNIT) tests $(PYTEST_ARGS)
 
 unit-rest: $(TOOLS)
-	$(STEADY) $(UNIT) -m 'not ($(QUICK))'
+	$(STEADY) $(UNIT) tests -m 'not ($(QUICK)) and not release and not cpu_bound' --durations=10
+
+# CI runs these at the lowest priority, where they can wait for a core for many minutes.
+unit-cpu-bound: $(TOOLS)
+	$(STEADY) $(UNIT) tests -m 'not ($(QUICK)) and not release and cpu_bound' -n $(CORES) --timeout=3600
 
 search: export HYPOTHESIS_PROFILE := search
 search: $(TOOLS) ## run the property tests with new random examples
@@ -140,7 +145,7 @@ compat: $(TOOLS) minio emulators ## run all of compat_tests/ with a compiled bro
 
 # The clients' features are tested again, because the broker of `make test` is not compiled.
 compat-rest: $(TOOLS)
-	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m 'feature or not ($(QUICK))'
+	$(COMPILED_BUILD) && $(WITH_BUILD) $(COMPAT) -m '(feature or not ($(QUICK))) and not release' --durations=10
 
 kubernetes: $(TOOLS) ## drain and resize the Helm chart's pods under a producer (needs root; names missing programs)
 	$(BIN)/python -m tools.kubernetes $(ARGS)

@@ -3,8 +3,10 @@ topics."""
 
 from __future__ import annotations
 
+import gc
 import itertools
 import re
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -75,6 +77,14 @@ def _group_of(path: str) -> str:
 def _place(item: pytest.Item) -> int:
     marker = item.get_closest_marker("xdist_group")
     return _FIRST.index(marker.args[0]) if marker and marker.args[0] in _FIRST else len(_FIRST)
+
+
+@pytest.fixture(scope="package", autouse=True)
+def _finalize_clients() -> Iterator[None]:
+    """Clients leave sockets to the garbage collector. Their warnings must not fail the unit tests that run next."""
+    yield
+    with warnings.catch_warnings(action="ignore"):
+        gc.collect()
 
 
 @pytest.fixture(scope="session")

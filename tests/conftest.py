@@ -52,7 +52,7 @@ def _compile_a_share(config: pytest.Config) -> None:
     All workers would do so at once, if they imported the modules in the same order.
     """
     worker = getattr(config, "workerinput", None)
-    if worker is None or config.args != ["tests"]:
+    if worker is None or "tests" not in config.args:
         return
     tests = Path(__file__).parent
     modules = sorted(tests.rglob("test_*.py"))[int(worker["workerid"].removeprefix("gw")) :: worker["workercount"]]

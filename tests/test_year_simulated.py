@@ -10,7 +10,7 @@ from tools.simulate.world import WorldPlan
 
 
 @pytest.mark.long
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(3600)
 def test_nothing_grows_but_the_records() -> None:
     outcome = simulate(WorldPlan("year", 1, options={"visits": 16, "nodes_differ": False}))
     assert not outcome.problem

@@ -24,6 +24,8 @@ from tools.harness.ports import leased_port
 CACHE: Final = Path(__file__).resolve().parents[1] / ".cache" / "emulators"
 ACCOUNT: Final = "sprawltests"
 KEY: Final = base64.b64encode(b"an invented key for Azurite only").decode()
+QUICK_GO_BUILD: Final = ("-gcflags=all=-N -l -dwarf=false", "-ldflags=-s -w")
+"""Turns off optimization and debug information. All Go programs of the tests use it, so they share Go's build cache."""
 _FAKE_GCS: Final = "github.com/fsouza/fake-gcs-server@v1.56.1"
 _AZURITE: Final = "azurite@3.35.0"
 """Later versions need Node.js 22."""
@@ -35,7 +37,7 @@ class NoEmulatorError(Exception):
 
 
 def fake_gcs_program() -> Path:
-    return _fetched("fake-gcs-server", "fake-gcs-server", ["go", "install", "-ldflags=-s -w", _FAKE_GCS])
+    return _fetched("fake-gcs-server", "fake-gcs-server", ["go", "install", *QUICK_GO_BUILD, _FAKE_GCS])
 
 
 def azurite_program() -> Path:

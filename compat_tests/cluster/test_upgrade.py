@@ -20,8 +20,15 @@ pytestmark = pytest.mark.needs("history")
 PARTITIONS = 6
 PAUSE = 0.002
 """Seconds between records: each stop meets requests in flight."""
-RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c", "dbaf6f0")
-VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0", "dbaf6f0": "0.5.0"}
+RELEASED = ("f347bed", "ccb1db8", "aab9c99", "f82b4e6", "c6626e3", "7940ad0", "5dfda9c", "dbaf6f0", "48fbe8b")
+VERSIONS = {"c6626e3": "0.2.0", "7940ad0": "0.3.0", "5dfda9c": "0.4.0", "dbaf6f0": "0.5.0", "48fbe8b": "0.6.0"}
+
+
+def from_each_release(oldest: str = RELEASED[0]) -> pytest.MarkDecorator:
+    """CI upgrades from the oldest and the newest release, and `make test-release` also from those in between."""
+    first, *between, last = RELEASED[RELEASED.index(oldest) :]
+    releases = [first, *(pytest.param(commit, marks=pytest.mark.release) for commit in between), last]
+    return pytest.mark.parametrize("commit", releases)
 
 
 def versions(cluster: Cluster) -> list[str]:
@@ -44,7 +51,7 @@ def replace_nodes(cluster: Cluster, load: Load, program: Path, released_version:
         assert versions(cluster) == expected
 
 
-@pytest.mark.parametrize("commit", RELEASED)
+@from_each_release()
 def test_a_cluster_is_upgraded_node_by_node_under_load(commit: str, tmp_path: Path) -> None:
     released = earlier_version(commit, tmp_path / "released")
     version = VERSIONS.get(commit, "0.1.0")

@@ -11,6 +11,7 @@ from compat_tests.cluster.journeys import create_topic
 from compat_tests.cluster.load import Load, Witness
 from compat_tests.cluster.nodes import SPRAWL, Cluster
 from compat_tests.cluster.proxy import Proxy
+from compat_tests.cluster.test_upgrade import from_each_release
 from sprawl.admin.session import Target, run
 from sprawl.operations.layout import layout
 from tools.earlier_version import earlier_version
@@ -28,7 +29,7 @@ def is_in_sync(address: str) -> bool:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", ["7940ad0", "5dfda9c", "dbaf6f0"])
+@from_each_release(oldest="7940ad0")
 def test_a_cluster_behind_one_address_is_upgraded_under_load(commit: str, tmp_path: Path) -> None:
     released = earlier_version(commit, tmp_path / "released")
     with Proxy() as proxy:

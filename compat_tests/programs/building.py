@@ -14,6 +14,7 @@ import pytest
 from compat_tests.java_tools.jvm import shared
 from tools.bench.kafka_dist import KafkaDist, copy_dependencies, obtain
 from tools.built_once import built_once
+from tools.emulators import QUICK_GO_BUILD
 
 Program = Callable[[Sequence[str], int], subprocess.CompletedProcess[str]]
 
@@ -52,7 +53,7 @@ def _go(name: str) -> Callable[[], Program]:
 
 def go_program(name: str) -> Path:
     def build_with_go(where: Path) -> None:
-        _run_go(["build", "-tags", name, "-ldflags=-s -w", "-o", str(where), "."], _SOURCES / "go")
+        _run_go(["build", "-tags", name, *QUICK_GO_BUILD, "-o", str(where), "."], _SOURCES / "go")
 
     return built_once(_CACHE, sorted((_SOURCES / "go").iterdir()), build_with_go, about=name) / "compat"
 
@@ -69,7 +70,7 @@ def go_test_program(source: Path) -> Path:
     def compile_tests(where: Path) -> None:
         for file in files:
             shutil.copy(file, where)
-        _run_go(["test", "-c", "-vet=off", "-ldflags=-s -w", "-o", "tests"], where)
+        _run_go(["test", "-c", "-vet=off", *QUICK_GO_BUILD, "-o", "tests"], where)
 
     return built_once(_CACHE, files, compile_tests) / "tests"
 

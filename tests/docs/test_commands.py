@@ -52,7 +52,14 @@ def follow(pages: Sequence[str], tmp_path: Path) -> None:
 
 @pytest.mark.needs("namespaces")
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("page", [page for page in TO_RUN if page not in IN_TURN[:2]])  # these two begin the next test
+@pytest.mark.parametrize(
+    "page",
+    [
+        pytest.param(page, marks=[pytest.mark.release] * (page in IN_TURN))  # the next test runs their commands in CI
+        for page in TO_RUN
+        if page not in IN_TURN[:2]  # these two begin the next test
+    ],
+)
 def test_commands_of_documentation_page_work(page: str, tmp_path: Path) -> None:
     follow([page], tmp_path)
 

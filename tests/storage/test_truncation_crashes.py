@@ -27,7 +27,7 @@ from tools.simulated_runtime import SimulatedNode, Simulation
 from tools.simulated_runtime.node import NodeDownError
 from tools.simulated_runtime.tripwire import Tripwire
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.cpu_bound]
 
 TOPIC_ID = UUID(int=42)
 SETTINGS = StorageSettings(

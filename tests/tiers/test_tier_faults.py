@@ -11,6 +11,8 @@ from sprawl.tiers.segments import ROOT
 from tests.tiers.world import TieredWorld, tell
 from tools.simulate.objects import StoreFaults
 
+pytestmark = pytest.mark.cpu_bound
+
 
 def bad_day(faults: StoreFaults) -> None:
     faults.unavailable = faults.lost_answers = faults.late = 0.08

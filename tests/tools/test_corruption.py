@@ -9,6 +9,8 @@ import pytest
 from tools.corruption.cells import FileKind, strike
 from tools.corruption.damage import FileDamage, damaged
 
+pytestmark = pytest.mark.cpu_bound
+
 
 @pytest.mark.long
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from tools.crash_points.mutants import CRASH_MUTANTS
 from tools.crash_points.operations import OPERATIONS
 from tools.crash_points.sweep import CrashKind, sweep
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.cpu_bound]
 
 
 @pytest.mark.parametrize(("seed", "operation"), list(enumerate(OPERATIONS)))

@@ -56,11 +56,13 @@ def test_no_process_gets_a_leased_port_although_nothing_listens_on_it():
 
 def test_ci_goes_on_after_a_failure_and_names_each_one(tmp_path):
     make = tmp_path / "make"
-    make.write_text('#!/bin/sh\ncase $1 in test|compat-rest) echo "FAILED tests/a.py::of_$1"; exit 2;; esac\n')
+    make.write_text(
+        '#!/bin/sh\ncase $1 in test|compat-rest|unit-cpu-bound) echo "FAILED tests/a.py::of_$1"; exit 2;; esac\n'
+    )
     make.chmod(0o755)
     environment = os.environ | {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
     done = subprocess.run(["bash", TOP / ".ci/run", "--no-install"], capture_output=True, text=True, env=environment)
     summary = done.stdout.rpartition("\n\n")[2]
     assert done.returncode == 1
-    assert re.findall(r"::of_(.*)", summary) == ["test", "compat-rest"]
-    assert re.fullmatch(r"passed in \d+ s: make oldest", summary.splitlines()[-1])
+    assert sorted(re.findall(r"::of_(.*)", summary)) == ["compat-rest", "test", "unit-cpu-bound"]
+    assert re.search(r"^passed in \d+ s: make oldest$", summary, re.MULTILINE)

@@ -29,6 +29,8 @@ from tools.simulate.workload import Workload
 from tools.simulate.world import WorldPlan
 from tools.simulated_runtime import Simulation
 
+pytestmark = pytest.mark.cpu_bound
+
 SMALL = {"pace": "calm", "nodes": 3, "layout": None, "partitions": 1, "pause": 0.5, "diskless": False, "latency": 0.001}
 
 

@@ -4,7 +4,7 @@ import pytest
 
 from tools.simulate.write_ahead import MUTANTS, first_catch, simulate
 
-pytestmark = pytest.mark.long
+pytestmark = [pytest.mark.long, pytest.mark.cpu_bound]
 
 
 @pytest.mark.parametrize("seed", range(4))

@@ -1,4 +1,4 @@
-"""The rules of each run of pytest here: the marker `needs`, skips, the number of workers, and a shuffled order."""
+"""The pytest plugin of this repository: the markers `needs` and `cpu_bound`, skips, the worker count and shuffling."""
 
 from __future__ import annotations
 
@@ -42,13 +42,21 @@ def pytest_xdist_auto_num_workers() -> int:
     return min(cores() + 1, _MOST_WORKERS)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.path.name.endswith("_simulated.py"):
+        item.add_marker("cpu_bound")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Checks the needs when a test runs rather than during collection, because a check may fetch or build a program."""
+    needs = [need for marker in item.iter_markers("needs") for need in marker.args]
+    if reason := next(filter(None, map(why_missing, needs)), None):
+        pytest.skip(reason)
+
+
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Runs after the selection, because the check of a need may fetch or build a program."""
-    for item in items:
-        needs = [need for marker in item.iter_markers("needs") for need in marker.args]
-        if reason := next(filter(None, map(why_missing, needs)), None):
-            item.add_marker(pytest.mark.skip(reason=reason))
     if seed := config.getoption("shuffle"):
         items.sort(
             key=lambda item: [random.Random(f"{seed} {name}").random() for name in (item.location[0], item.name)]
