@@ -107,8 +107,9 @@ def _messages() -> Any:
     order.field.add(name="place", number=20, type=11, type_name=".shop.Place", label=1)
     order.field.add(name="state", number=21, type=14, type_name=".shop.State", label=1)
     order.field.add(name="parts", number=22, type=FieldDescriptorProto.TYPE_INT32, label=3)
-    descriptor_pool.Default().Add(file)
-    return message_factory.GetMessageClass(descriptor_pool.Default().FindMessageTypeByName("shop.Order"))
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Order"))
 
 
 def kinds() -> list[ComparedKind]:

@@ -34,8 +34,9 @@ def order_message() -> Any:
     file = FileDescriptorProto(name="shop/order.proto", package="shop", syntax="proto3")
     order = file.message_type.add(name="Order")
     order.field.add(name="books", number=1, type=FieldDescriptorProto.TYPE_INT32, label=1)
-    descriptor_pool.Default().Add(file)
-    return message_factory.GetMessageClass(descriptor_pool.Default().FindMessageTypeByName("shop.Order"))
+    pool = descriptor_pool.DescriptorPool()
+    pool.Add(file)
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("shop.Order"))
 
 
 def test_records_of_each_format_are_read_back(registry: SchemaRegistryClient) -> None:

@@ -127,7 +127,7 @@ def _parameter(declared: inspect.Parameter) -> click.Parameter:
 def _click_type(value_type: type, lowest: float | None, highest: float | None, *, case_sensitive: bool) -> Any:
     has_range = lowest is not None or highest is not None
     if value_type is int and has_range:
-        return _IntRange(*(None if limit is None else int(limit) for limit in (lowest, highest)))
+        return _IntRange(None if lowest is None else int(lowest), None if highest is None else int(highest))
     if value_type is float and has_range:
         return _FloatRange(lowest, highest)
     if value_type is Path:
@@ -143,7 +143,8 @@ class _Integer(click.ParamType[int]):
     name = "integer"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
-        return click.INT.convert(re.sub(r"\.0+$", "", str(value)), param, ctx)
+        value = re.sub(r"\.0+$", "", str(value))
+        return click.INT.convert(value, param, ctx)
 
 
 class _IntRange(click.IntRange):
@@ -164,5 +165,5 @@ class _FloatRange(click.FloatRange):
 class _ChoiceByValue(click.Choice[StrEnum]):
     """Matches the members of an enum by their values. Click matches them by their names."""
 
-    def normalize_choice(self, choice: StrEnum, ctx: click.Context | None) -> str:
+    def normalize_choice(self, choice: object, ctx: click.Context | None) -> str:
         return str(choice) if self.case_sensitive else str(choice).upper()

@@ -294,7 +294,7 @@ class _NodeProcess:
                 raise _DefaultHttpRefused(f"{where} is not available ({problem.strerror})") from problem
             raise
         url = replace(where, port=port).url
-        log.info("console on %s/console/ (HTTP API, schema registry and metrics on %s)", url, url)
+        log.info("HTTP API and metrics on %s and the console on %s/console/", url, url)
         return server
 
 

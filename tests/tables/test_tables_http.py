@@ -33,7 +33,8 @@ async def no_tables() -> None:
 
 
 async def test_a_node_without_the_extra_for_tables_names_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(sys.modules, "sprawl.tables.rest_catalog", None)  # as if its libraries were missing
+    for module in ("pyarrow", "sprawl.tables.rest_catalog"):
+        monkeypatch.setitem(sys.modules, module, None)  # as if the extra were missing
     services: Any = SimpleNamespace(
         metadata=SimpleNamespace(old_rights=SimpleNamespace(apply_to=lambda caller: False)),
         tables=SimpleNamespace(begun=no_tables),

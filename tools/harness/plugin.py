@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import random
 import sys
@@ -53,6 +54,16 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     needs = [need for marker in item.iter_markers("needs") for need in marker.args]
     if reason := next(filter(None, map(why_missing, needs)), None):
         pytest.skip(reason)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Function) -> None:
+    """Destroys the librdkafka clients that a test left in reference cycles, before its broker stops.
+
+    Their threads would otherwise keep reconnecting and logging errors during later tests.
+    """
+    if not {"Producer", "Consumer", "AdminClient"}.isdisjoint(vars(item.module)):
+        gc.collect(1)
 
 
 @pytest.hookimpl(trylast=True)

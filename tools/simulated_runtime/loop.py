@@ -282,7 +282,10 @@ class SimulatedLoop(asyncio.AbstractEventLoop):
         self.alive = False
         for made in self._made:
             task = made()
-            if task is not None and not task.done():
+            if task is None:
+                continue
+            asyncio._unregister_task(task)  # each later `asyncio.run` would scan the tasks of all dead worlds
+            if not task.done():
                 _forget(task)
                 self.tasks[hash(task)] = task
         self._ready.clear()
