@@ -29,10 +29,15 @@ def is_installing(extra: str) -> bool:
 
 
 def install_advice(extra: str) -> str:
-    """Returns the next step for a user who lacks `extra`.
+    """Returns the command that installs an extra.
 
-    The command has a path, because Sprawl is in no package registry: a package of its name there would be a stranger's.
+    It has a path, because Sprawl is in no package registry: a package of its name there would be a stranger's.
     """
-    if is_installing(extra):
-        return "it is still being installed in the background, so retry in a few seconds"
     return f"pip install './sprawl[{extra}]', with the path of your clone or wheel"
+
+
+def why_unavailable(feature: str, extra: str) -> str:
+    """Returns the error message for a feature whose libraries are missing, with the next step."""
+    if is_installing(extra):
+        return f"{feature} support is still being installed; retry in a few seconds"
+    return f"{feature} support is not installed: {install_advice(extra)}"

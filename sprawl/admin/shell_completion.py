@@ -7,6 +7,7 @@ differ from Click's own, and Click only computes the candidates.
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 import sys
@@ -92,13 +93,19 @@ def _typed_words(shell: str) -> tuple[list[str], str]:
     if shell == "bash":
         words = _split(environ.get("COMP_WORDS", ""))
         cursor = int(environ.get("COMP_CWORD", len(words)))
-        return words[1:cursor], words[cursor] if cursor < len(words) else ""
+        return _rejoined(words[1:cursor]), words[cursor] if cursor < len(words) else ""
     line = environ.get("_TYPER_COMPLETE_ARGS", "")
     words = _split(line)[1:]
     is_new_word = (
         line.endswith(" ") if shell in ("zsh", "fish") else not environ.get("_TYPER_COMPLETE_WORD_TO_COMPLETE")
     )
     return (words, "") if is_new_word or not words else (words[:-1], words[-1])
+
+
+def _rejoined(words: Sequence[str]) -> list[str]:
+    """Undoes bash's splitting of `--bootstrap-server=host:9092` at the equals sign and the colon."""
+    line = "\0".join(words).removesuffix("\0=")
+    return re.sub("\0([:=]+)\0", r"\1", line).split("\0") if words else []
 
 
 def _split(line: str) -> list[str]:

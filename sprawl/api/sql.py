@@ -12,7 +12,7 @@ from sprawl.api.problems import Problem
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.sql import SqlColumn, SqlRequest, SqlResult, SqlTopic
 from sprawl.contract.topics import RestField
-from sprawl.extras import install_advice, is_installing
+from sprawl.extras import is_installing, why_unavailable
 from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
 from sprawl.reading.quota import QuotaUsedUp
@@ -31,9 +31,9 @@ class SqlRoutes(HttpRoutes):
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
         if is_installing("sql"):
-            raise Problem(503, f"SQL needs an extra: {install_advice('sql')}", Retry_After="5")
+            raise Problem(503, why_unavailable("SQL", "sql"), Retry_After="5")
         if any(find_spec(library) is None for library in ("duckdb", "pyarrow")):
-            raise Problem(501, f"SQL needs an extra: {install_advice('sql')}")
+            raise Problem(501, why_unavailable("SQL", "sql"))
         service = await services.sql.service()
         from sprawl.sql.conversation import QueryError  # the service has imported it
 

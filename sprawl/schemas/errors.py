@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from sprawl.extras import install_advice, is_installing
+from sprawl.extras import is_installing, why_unavailable
 
 
 class SchemaError(ValueError):
@@ -39,4 +39,4 @@ def needs_extra(format_name: str) -> Iterator[None]:
         yield
     except ImportError:
         error = ExtraInstalling if is_installing("schemas") else SchemaError
-        raise error(f"{format_name} needs an extra: {install_advice('schemas')}") from None
+        raise error(why_unavailable(format_name, "schemas")) from None

@@ -72,7 +72,7 @@ def pattern_matcher(pattern: str) -> Callable[[str], bool]:
 
 
 def _backtracking_matcher(pattern: str) -> Callable[[str], bool]:
-    with needs_extra("This pattern"):
+    with needs_extra("Advanced pattern"):
         import regex
 
     try:

@@ -492,7 +492,8 @@ app = TopLevelGroup(
     "sprawl",
     commands,
     version=_VERSION,
-    help="A Kafka-compatible broker. `sprawl start` is all it takes; point any Kafka client at 127.0.0.1:9092.",
+    help="A Kafka-compatible broker. `sprawl start` is all it takes; point any Kafka client at 127.0.0.1:9092. "
+    "`sprawl-admin` manages topics, groups and the running cluster.",
 )
 app.add_command(
     CommandGroup(

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl
 
 from sprawl.api.problems import Problem
 from sprawl.config.tables import can_write_tables
-from sprawl.extras import install_advice
+from sprawl.extras import why_unavailable
 from sprawl.metadata.image import ConfigKind
 from sprawl.metadata.own_settings import topic_settings
 from sprawl.objects.errors import StoreError
@@ -66,8 +66,9 @@ class TablesHttp:
             raise Problem(503, OLD_RIGHTS, Retry_After="1")
         tables = await services.tables.begun()
         if tables is None:
-            step = "set sprawl.table.mode on a topic" if can_write_tables() else install_advice("tables")
-            raise Problem(503, f"table support is not active: {step}")
+            if not can_write_tables():
+                raise Problem(503, why_unavailable("table", "tables"))
+            raise Problem(503, "no tables are being written: set sprawl.table.mode on a topic")
         from sprawl.tables.metadata_json import encoded
         from sprawl.tables.rest_catalog import CatalogError, RestCatalog  # needs an extra, as tables do
 

@@ -24,11 +24,24 @@ def complete(shell, line, **variables):
 def test_scripts_of_earlier_releases_get_the_answers_that_they_expect():
     line = "sprawl-admin topic cre"
     assert complete("bash", "", COMP_WORDS=line, COMP_CWORD="2") == (0, "create\n")
+    assert complete("bash", "", COMP_WORDS="sprawl-admin topic list --output = ya", COMP_CWORD="5") == (0, "yaml\n")
     assert complete("fish", line, _TYPER_COMPLETE_FISH_ACTION="get-args") == (0, "create\tCreate a topic.\n")
     assert complete("fish", line, _TYPER_COMPLETE_FISH_ACTION="is-args") == (0, "")
     assert complete("fish", f"{line}x", _TYPER_COMPLETE_FISH_ACTION="is-args") == (1, "")
     assert complete("powershell", line, _TYPER_COMPLETE_WORD_TO_COMPLETE="cre") == (0, "create:::Create a topic.\n")
     assert complete("zsh", "sprawl-admin --command-config ") == (0, "_files\n")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "sprawl-admin -b 127.0.0.1 : 9192 topic describe li",
+        "sprawl-admin topic describe --bootstrap-server = 127.0.0.1 : 9192 li",
+    ],
+)
+def test_an_address_that_bash_has_split_selects_the_cluster(line, monkeypatch):
+    monkeypatch.setattr(completion, "_names", lambda work, incomplete: [completion.typed_address()])
+    assert complete("bash", "", COMP_WORDS=line, COMP_CWORD=str(len(line.split()) - 1)) == (0, "127.0.0.1:9192\n")
 
 
 def test_a_line_that_would_be_rejected_completes_without_an_error():

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.extras import install_advice, is_installing
+from sprawl.extras import is_installing, why_unavailable
 from tools import environment
 
 
@@ -79,12 +79,12 @@ def test_an_extra_appears_only_when_it_is_complete(installers):
     with pytest.raises(KeyboardInterrupt):
         environment.ensure_extra("sql")
     assert (installers.libraries(), is_installing("sql")) == ([], False)
-    assert "pip install" in install_advice("tables")
+    assert "pip install" in why_unavailable("table", "tables")
 
     observed = []
-    installers.while_running = lambda: observed.append((installers.libraries(), install_advice("tables")))
+    installers.while_running = lambda: observed.append((installers.libraries(), why_unavailable("table", "tables")))
     assert environment.ensure_extra("sql")
-    assert observed == [([], "it is still being installed in the background, so retry in a few seconds")]
+    assert observed == [([], "table support is still being installed; retry in a few seconds")]
     assert installers.libraries() == ["library-2"]
     assert any(word.startswith("jsonschema") for word in installers.commands[-1])
     assert not environment.ensure_extra("sql")

@@ -14,7 +14,7 @@ from sprawl.admin.schema_settings import RegistryOption, registry_for
 from sprawl.admin.session import run
 from sprawl.config.tables import can_write_tables, column_problem
 from sprawl.contract.local_commands import WrittenTable
-from sprawl.extras import install_advice
+from sprawl.extras import why_unavailable
 from sprawl.operations.errors import USAGE
 
 app = CommandSet()
@@ -87,7 +87,7 @@ def table_run(
     Example: `sprawl-admin table run orders --to /srv/lake --once`
     """
     if not can_write_tables():
-        fail(f"Tables need an extra: {install_advice('tables')}.", USAGE)
+        fail(f"{why_unavailable('table', 'tables')}.", USAGE)
     from sprawl.admin.table_writing import write_table
     from sprawl.tables.conversion import TableMode
     from sprawl.tables.table_writer import WriterSettings

@@ -7,7 +7,7 @@ from typing import Final
 
 from sprawl.config.tables import TABLE_MODE, can_write_tables
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
-from sprawl.extras import install_advice
+from sprawl.extras import install_advice, is_installing, why_unavailable
 from sprawl.metadata.capabilities import Capability
 from sprawl.metadata.kept_settings import kept_settings
 
@@ -30,6 +30,8 @@ def of_state(topic: JudgedTopic) -> Iterator[RuleViolation]:
 def _why_no_table(topic: JudgedTopic) -> str:
     if topic.is_internal:
         return "internal topics have no tables."
+    if is_installing("tables"):
+        return f"{why_unavailable('table', 'tables')}."
     nodes = kept_settings(topic.image).values()
     if not can_write_tables() or not all(node.writes_tables for node in nodes):
         return f"it needs an extra on every node: {install_advice('tables')}."
