@@ -25,7 +25,8 @@ def library_imports() -> set[str]:
                 names.update(alias.name for alias in node.names)
             elif isinstance(node, ast.ImportFrom) and not node.level:
                 names.update(f"{node.module}.{alias.name}" for alias in node.names)
-    not_libraries = {"sprawl", "sprawl_protocol", *sys.stdlib_module_names}
+    # Only pytest itself imports the plugin.
+    not_libraries = {"sprawl", "sprawl_protocol", "pytest", *sys.stdlib_module_names}
     return {name for name in names if name.partition(".")[0] not in not_libraries}
 
 

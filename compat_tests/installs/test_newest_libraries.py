@@ -12,6 +12,7 @@ import subprocess
 import sys
 from contextlib import chdir, closing
 from pathlib import Path
+from urllib.parse import quote
 
 import pytest
 
@@ -88,5 +89,5 @@ def test_the_git_url_works_when_pip_installs_it(tmp_path):
     """Installs the last commit, without uncommitted changes."""
     programs = new_environment(tmp_path)
     pip = [sys.executable, "-m", "pip", "--python", programs / "python", "install", "--no-compile"]
-    run(*pip, f"sprawl-broker[sql] @ git+{TOP.as_uri()}")
+    run(*pip, f"sprawl-broker[sql] @ git+file://localhost{quote(str(TOP))}")
     check_main_job(programs, tmp_path)
