@@ -8,10 +8,10 @@ import sys
 
 import pytest
 
-from sprawl import extras
 from sprawl.config import tables
 from sprawl.config.broker import BrokerConfig
 from sprawl.metadata import kept_settings
+from sprawl.runtime import installation as locks
 from sprawl.schemas.compiled import CompiledSchemas
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.registry import SchemaRegistry
@@ -23,8 +23,8 @@ from tests.schemas.simulated_registry import ADDRESS, SimulatedRegistry, play
 @pytest.fixture
 def installation(tmp_path, monkeypatch):
     """The lock of a running installation. Closing it ends the installation."""
-    monkeypatch.setattr(extras, "installation_lock", lambda extra: tmp_path / f"{extra}.lock")
-    with extras.installation_lock("sql").open("w") as lock:
+    monkeypatch.setattr(locks, "installation_lock", lambda extra: tmp_path / f"{extra}.lock")
+    with locks.installation_lock("sql").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield lock
 

@@ -12,10 +12,11 @@ from sprawl.api.problems import Problem
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.sql import SqlColumn, SqlRequest, SqlResult, SqlTopic
 from sprawl.contract.topics import RestField
-from sprawl.extras import is_installing, why_unavailable
+from sprawl.extras import why_unavailable
 from sprawl.node.services import Services
 from sprawl.objects.errors import StoreError
 from sprawl.reading.quota import QuotaUsedUp
+from sprawl.runtime.installation import is_installing
 from sprawl.schemas.errors import RegistryError
 from sprawl.security.access import EVERYWHERE, Operation, ResourceType, check_access, may_see_topic, topic
 from sprawl.sql.topic_names import topic_named

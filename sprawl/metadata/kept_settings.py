@@ -17,10 +17,10 @@ import msgspec
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import attribute, definitions_of, parse_value, text_of
 from sprawl.config.tables import can_write_tables
-from sprawl.extras import is_installing
 from sprawl.metadata.image import CLUSTER_WIDE, ConfigKind, MetadataImage
 from sprawl.metadata.own_settings import setting_records, topics_that_set
 from sprawl.metadata.records import MetadataRecord
+from sprawl.runtime.installation import is_installing
 
 KEPT_LABEL: Final = "SPRAWL-KEPT"
 """See `HOST_LABEL`."""

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 from sprawl.config.tables import TABLE_MODE, TABLES_FILE, can_write_tables
 from sprawl.contract.nodes import COMMIT_TABLE
 from sprawl.contract.topics import OneTopic
-from sprawl.extras import is_installing
 from sprawl.metadata.own_settings import topics_that_set
 from sprawl.metadata.recoveries import recoveries_of
 from sprawl.node.feature import NodeFeature, NodeParts
@@ -22,6 +21,7 @@ from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.objects.errors import StoreError
+from sprawl.runtime.installation import is_installing
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.runtime.pauses import set_within
 from sprawl.runtime.tasks import cancel_all, restarting

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from sprawl.extras import is_installing, why_unavailable
+from sprawl.extras import why_unavailable
+from sprawl.runtime.installation import is_installing
 
 
 class SchemaError(ValueError):

@@ -171,7 +171,8 @@ def start(
         insecure="true" if insecure else None,
     )
     if summary or (sys.stdout and sys.stdout.isatty()):
-        click.echo(start_summary(loaded.config, _admin_program()))
+        directory = str(Path(loaded.config.data_dir).absolute())
+        click.echo(start_summary(loaded.config, data_directory=directory, admin_program=_admin_program()))
     if nodes == "auto" and has_single_node(loaded.config):
         click.echo(
             f"Warning: {loaded.config.data_dir} holds the data of a single node, so only that node runs. To use all "

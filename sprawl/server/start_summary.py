@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import replace
-from pathlib import Path
 from typing import Final
 
 from sprawl import __version__
@@ -14,7 +13,7 @@ from sprawl.config.listeners import address
 _FROM_THE_LOG: Final = "a free port, listed in the log below"
 
 
-def start_summary(config: BrokerConfig, admin_program: str) -> str:
+def start_summary(config: BrokerConfig, *, data_directory: str, admin_program: str) -> str:
     listener = config.endpoints[0]
     port = listener.advertised_port or listener.port
     bootstrap = address(_reachable(listener.advertised_host or listener.host), port)
@@ -29,7 +28,7 @@ def start_summary(config: BrokerConfig, admin_program: str) -> str:
         f"Starting Sprawl {__version__}. Press Ctrl-C to stop it.\n\n"
         f"  Bootstrap server  {bootstrap if port else _FROM_THE_LOG}\n"
         f"  Console           {console}\n"
-        f"  Data directory    {Path(config.data_dir).absolute()}\n"
+        f"  Data directory    {data_directory}\n"
         f"  Try next          {next_command}\n"
     )
 

@@ -18,5 +18,5 @@ from sprawl.server.start_summary import start_summary
 )
 def test_addresses_are_usable_or_explained(listeners, http, expected):
     config = BrokerConfig.of({"listeners": listeners, "sprawl.http.listener": http, "sprawl.insecure": "true"})
-    summary = start_summary(config, "sprawl-admin")
+    summary = start_summary(config, data_directory="/data", admin_program="sprawl-admin")
     assert [text for text in expected if text not in summary] == []

@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from sprawl.extras import is_installing, why_unavailable
+from sprawl.extras import why_unavailable
+from sprawl.runtime.installation import is_installing
 from tools import environment
 
 

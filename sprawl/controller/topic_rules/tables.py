@@ -7,9 +7,10 @@ from typing import Final
 
 from sprawl.config.tables import TABLE_MODE, can_write_tables
 from sprawl.controller.topic_rules.outcome import Actor, JudgedTopic, RuleViolation, needs
-from sprawl.extras import install_advice, is_installing, why_unavailable
+from sprawl.extras import install_advice, why_unavailable
 from sprawl.metadata.capabilities import Capability
 from sprawl.metadata.kept_settings import kept_settings
+from sprawl.runtime.installation import is_installing
 
 _ERASE_LAG: Final = "sprawl.table.erase.lag.ms"
 
