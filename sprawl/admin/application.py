@@ -58,8 +58,8 @@ app = Root(
     "sprawl-admin",
     SCREENS,
     version=f"sprawl-admin {__version__}",
-    help="Manage a cluster. Works with any Kafka cluster. Exit codes: 0 done, 1 refused, 2 wrong usage, 3 not found, 4 "
-    "denied, 5 no answer, 6 conflict, 7 problems found, 8 partly done.",
+    help="Manage a cluster. Works with any Kafka cluster. Exit codes: 0 done, 1 rejected, 2 wrong usage, 3 not found, "
+    "4 denied, 5 no answer, 6 conflict, 7 problems found, 8 partly done.",
     callback=_select_cluster,
     params=parameters_of(_select_cluster),
     commands=[Noun(noun, description) for noun, description in NOUNS.items()],

@@ -126,7 +126,7 @@ class _MemberAddresses:
     def seed(self) -> Seed:
         """Address at which the other nodes of this machine find this one."""
         first = self.endpoints[0]
-        return Seed(_reachable(first.host), first.port)
+        return Seed(reachable_host(first.host), first.port)
 
 
 def _addresses(config: BrokerConfig, nodes: int, endpoints: Iterable[ListenerEndpoint]) -> list[_MemberAddresses]:
@@ -170,7 +170,7 @@ def _member(config: BrokerConfig, k: int, addresses: list[_MemberAddresses], hos
     return BrokerConfig.of({**kept, **made}, sources)
 
 
-def _reachable(host: str) -> str:
+def reachable_host(host: str) -> str:
     """An address of this machine for one that means all of them."""
     try:
         ip = ipaddress.ip_address(host or "0.0.0.0")  # noqa: S104 - named in order to be replaced

@@ -271,7 +271,7 @@ class _NodeProcess:
         """Serves the status pages, from before the recovery until after the stop. Raises `ConfigError`, `OSError`."""
         if self._config.http is None:
             return None
-        from sprawl.console.pages import console_pages, with_prefix
+        from sprawl.console.pages import PATH, console_pages, with_prefix
         from sprawl.reporting.http import StatusServer, status_pages
 
         status = status_pages(
@@ -294,7 +294,7 @@ class _NodeProcess:
                 raise _DefaultHttpRefused(f"{where} is not available ({problem.strerror})") from problem
             raise
         url = replace(where, port=port).url
-        log.info("HTTP API and metrics on %s and the console on %s/console/", url, url)
+        log.info("HTTP API and metrics on %s and the console on %s%s", url, url, PATH)
         return server
 
 

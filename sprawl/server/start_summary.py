@@ -9,6 +9,7 @@ from typing import Final
 from sprawl import __version__
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.listeners import address
+from sprawl.config.members import reachable_host
 
 _FROM_THE_LOG: Final = "a free port, listed in the log below"
 
@@ -16,13 +17,13 @@ _FROM_THE_LOG: Final = "a free port, listed in the log below"
 def start_summary(config: BrokerConfig, *, data_directory: str, admin_program: str) -> str:
     listener = config.endpoints[0]
     port = listener.advertised_port or listener.port
-    bootstrap = address(_reachable(listener.advertised_host or listener.host), port)
+    bootstrap = address(reachable_host(listener.advertised_host or listener.host), port)
     if config.http is None:
         console = "off (--http turns it on)"
     elif config.http.port == 0:
         console = _FROM_THE_LOG
     else:
-        console = f"{replace(config.http, host=_reachable(config.http.host)).url}/console/"
+        console = f"{replace(config.http, host=reachable_host(config.http.host)).url}/console/"
     next_command = shlex.join([admin_program, "cluster", "describe", "-b", bootstrap if port else "HOST:PORT"])
     return (
         f"Starting Sprawl {__version__}. Press Ctrl-C to stop it.\n\n"
@@ -31,7 +32,3 @@ def start_summary(config: BrokerConfig, *, data_directory: str, admin_program: s
         f"  Data directory    {data_directory}\n"
         f"  Try next          {next_command}\n"
     )
-
-
-def _reachable(host: str) -> str:
-    return {"": "127.0.0.1", "0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)  # noqa: S104 - replaced, not bound
