@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Final
 
 from msgspec import UNSET, structs
@@ -28,7 +27,7 @@ from sprawl.reading.field_mask import MaskedRecord
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.quota import ReadQuota
 from sprawl.reading.reader import RecordContents, RecordReader
-from sprawl.reading.topic_mask import TopicMask
+from sprawl.reading.topic_mask import TopicMask, mask_for
 from sprawl.registry.service import OwnRegistry
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import Decoded
@@ -86,12 +85,8 @@ class RequestReaders:
         return may_read and (mask is None or not mask.hides_own_fields)
 
     def _mask(self, caller: Caller, name: str) -> TopicMask | None:
-        """Returns None if no field of any topic is masked."""
         rules = self._services.settings.broker(self._services.image()).sprawl_masked_fields
-        return TopicMask(name, rules, partial(self._may_alter, caller)) if rules else None
-
-    def _may_alter(self, caller: Caller, name: str) -> bool:
-        return self._services.metadata.authorizer.authorize(caller, Operation.ALTER, topic(name), quiet=True)
+        return mask_for(self._services.metadata.authorizer, caller, name, rules)
 
     async def admits(self, user: Requester, schema: str, place: TopicPart) -> bool:
         """Returns False if the user may not describe a schema of this cluster, which is named as in `encode`.

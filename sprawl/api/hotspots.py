@@ -113,10 +113,7 @@ class HotspotRoutes(HttpRoutes):
         self._cluster.services.metadata.old_rights.check(caller)
         reader = readers.of(caller, name, readers.quota(caller, 0.0))
         record = Record(0, -1, key.key, None, list(key.headers or ()))
-        if reader.mask is not None:
-            if key.headers is None or reader.mask.hides_keys:
-                return None
-            if (await reader.run(lambda: reader.masked(record))).key != key.key:  # a dead letter of a masked topic
-                return None
+        if reader.mask is not None and (key.headers is None or await reader.run(lambda: reader.hides_key_of(record))):
+            return None
         (content,) = await reader.contents([record], lambda contents: contents.get(RecordPart.KEY))
         return write_json(content.value)[:_DECODED_CHARACTERS] if isinstance(content, Decoded) else key_text(key.key)

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from sprawl.contract.stored_keys import KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
 from sprawl.diskless.objects import BadJournalObject
 from sprawl.objects.errors import Corrupt, NotFound
-from sprawl.reading.batches import pieces_of
+from sprawl.reading.batches import BatchPiece, pieces_of
 from sprawl.reading.budget import LARGEST_RECORD
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import RecordReader, resting
@@ -24,6 +24,10 @@ from sprawl_protocol.records import Record, check_crc, headers
 
 _MOST_LISTINGS: Final = 6
 _MOST_GAPS: Final = 20
+_MASKED_KEYS: Final = (
+    "records with masked keys were not searched: run the check as a user who may alter the topics that the dead "
+    "letters came from"
+)
 
 
 class SearchedFile(NamedTuple):
@@ -49,9 +53,11 @@ class KeyFindings:
         self._key = WantedKey(query.key, reader.codecs, query.forms)
         self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
         self._gaps: list[str] = []
+        self._skipped_masked_keys = False
 
     def result(self) -> KeyInFiles:
-        return KeyInFiles(list(self._values.values()), [*self._gaps, *self._key.doubts()])
+        masked = [_MASKED_KEYS] if self._skipped_masked_keys else []
+        return KeyInFiles(list(self._values.values()), [*self._gaps, *masked, *self._key.doubts()])
 
     def note_gap(self, reason: str) -> None:
         if len(self._gaps) < _MOST_GAPS:
@@ -100,11 +106,21 @@ class KeyFindings:
             for piece in pieces_of(batches[position : position + header.size], header, LARGEST_RECORD):
                 records: Iterable[Record]
                 if not isinstance(piece, LeftOut):
-                    records = resting(piece.records()) if self._key.may_be_in(piece) else ()
+                    records = resting(piece.records()) if self._must_read(piece) else ()
                 elif piece.beginning is not None:
                     records = [piece.beginning]
                 else:
                     raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
                 values = (record for record in records if record.value is not None)
-                counts.update(_KeyForm.of(record) for record in values if self._key.is_key_of(record))
+                counts.update(_KeyForm.of(record) for record in values if self._matches(record))
         return counts
+
+    def _must_read(self, piece: BatchPiece) -> bool:
+        """Dead letters are read whether or not they contain the key. Otherwise the warning would confirm it."""
+        return (self._reader.mask is not None and piece.may_have_dead_letters()) or self._key.may_be_in(piece)
+
+    def _matches(self, record: Record) -> bool:
+        if self._reader.hides_key_of(record):
+            self._skipped_masked_keys = True
+            return False
+        return self._key.is_key_of(record)

@@ -69,9 +69,13 @@ class ErasureFeature(NodeFeature):
         await import_in_thread(node.runtime.in_thread, "sprawl.erasure.places")
         from sprawl.erasure.findings import KeyFindings  # few nodes are asked
         from sprawl.reading.reader import RecordReader
+        from sprawl.reading.topic_mask import mask_for
 
         schemas = self._registry.record_schemas()
-        reader = RecordReader(topic.name, schemas, mask=None, quota=None, in_thread=node.runtime.in_thread)
+        mask = mask_for(self._metadata.authorizer, user, topic.name, node.present().sprawl_masked_fields)
+        if mask is not None and mask.hides_keys:
+            raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the keys of {topic.name} are masked")
+        reader = RecordReader(topic.name, schemas, mask=mask, quota=None, in_thread=node.runtime.in_thread)
         findings = KeyFindings(node.identity.node_id, reader, order.query)
         try:
             async with asyncio.timeout(order.query.seconds), self._slots:

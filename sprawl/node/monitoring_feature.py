@@ -52,7 +52,7 @@ class MonitoringFeature(NodeFeature):
         metadata.calls.serve(TOPIC_WRITERS, topics.writers)
         metadata.calls.serve(SEGMENTS, topics.segments)
         coordinator = transactions.service.coordinator
-        unread = UnreadQueries(records.partitions.find, tiers.segments, coordinator, node.runtime, metadata.authorizer)
+        unread = UnreadQueries(records.partitions.find, tiers.segments, coordinator, node, metadata.authorizer)
         metadata.calls.serve(UNREAD, unread.unread)
         metadata.calls.serve(OPEN_TRANSACTIONS, unread.open_transactions)
         metadata.calls.serve(CLIENT_FACTS, ClientQueries(metadata, records, self.history, node.runtime.clock).facts)

@@ -29,6 +29,7 @@ from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.key_promises import KeyPromises
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
+from sprawl.reading.mask_rules import MaskRules, may_alter_topic
 from sprawl.security.access import Operation, Requester, check_access, group, may_see_topic, topic
 from sprawl.share.dead_letter_queue import DeadLetterQueue
 from sprawl.share.receipt_handler import ReceiptHandler
@@ -44,6 +45,7 @@ class SharesFeature(NodeFeature):
     def __init__(self, node: NodeParts, metadata: MetadataFeature, records: RecordsFeature) -> None:
         self._quorum = node.quorum
         self._access = metadata.authorizer
+        self._present = node.present
         config = node.config
         clock = node.runtime.clock
         self.state = ShareStateService(
@@ -106,11 +108,12 @@ class SharesFeature(NodeFeature):
     async def _waiting(self, requester: Requester, query: WaitingQuery) -> list[WaitingRecord]:
         """Returns the records that wait. Needs the right to read their topics, because it tells the keys."""
         check_access(self._access, requester, Operation.DESCRIBE, group(query.group))
+        masks = MaskRules(self._present().sprawl_masked_fields, may_alter_topic(self._access, requester))
         records = []
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
             self._old_rights.check(requester, share.partition)
-            records += await share.waiting(query.most, self._in_thread)
+            records += await share.waiting(query.most, masks, self._in_thread)
         return records
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:

@@ -27,9 +27,9 @@ from sprawl.contract.unread import (
     UnreadQuestion,
 )
 from sprawl.groups.health.countdown import retention_facts
+from sprawl.node.feature import NodeParts
 from sprawl.partitions.partition import Partition
-from sprawl.reading.key_sample import frequent_keys, key_text
-from sprawl.runtime import Runtime
+from sprawl.reading.key_sample import frequent_keys, shown_key
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access
 from sprawl.storage.log_retention import awaited_from, wait_of
@@ -60,14 +60,15 @@ class UnreadQueries:
         find: Callable[[str, int], Partition | None],
         tiered: Callable[[UUID, int, Sequence[int]], Awaitable[Sequence[Entry]]],
         transactions: TransactionCoordinator,
-        runtime: Runtime,
+        node: NodeParts,
         authorizer: Authorizer,
     ) -> None:
         """`tiered`: see `TiersFeature.segments`."""
         self._find = find
         self._tiered = tiered
         self._transactions = transactions
-        self._runtime = runtime
+        self._node = node
+        self._runtime = node.runtime
         self._authorizer = authorizer
 
     async def unread(self, requester: Requester, query: UnreadQuery) -> list[UnreadFacts | None]:
@@ -151,7 +152,9 @@ class UnreadQueries:
     async def _keys(self, partition: Partition) -> KeySample:
         """Raises `ApiError`, `ProtocolError`."""
         keys = await frequent_keys(partition, self._runtime.in_thread)
-        return KeySample(key_text(keys[0].key), keys[0].records_share) if keys else KeySample(None, 0.0)
+        if not keys:
+            return KeySample(None, 0.0)
+        return KeySample(shown_key(keys[0], self._node.present().sprawl_masked_fields), keys[0].records_share)
 
 
 def _tombstones(partition: Partition, offset: int) -> TombstoneFacts | None:

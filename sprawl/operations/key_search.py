@@ -221,8 +221,8 @@ class KeySearch:
             if known is None:
                 assert isinstance(record, LeftOut), "all others have a key"
                 unreadable.append(record)
-            elif self.key.is_key_of(known) and (visible := self._reader.masked(known)).key == known.key:
-                last.add(self._kept(record, visible))
+            elif self.key.is_key_of(known) and not self._reader.hides_key_of(known):
+                last.add(self._kept(record, self._reader.masked(known)))
         return last.records, unreadable
 
     def _kept(self, record: Record | LeftOut, visible: Record) -> Record | LeftOut:

@@ -12,6 +12,7 @@ from typing import Final
 
 from sprawl.reading.budget import ANY_SIZE, LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut, LeftOutCause
+from sprawl.reading.subjects import ORIGIN_HEADERS
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, headers
 from sprawl_protocol.compression import DecompressedStream, TooLargeError
 from sprawl_protocol.errors import ProtocolError
@@ -47,6 +48,10 @@ class BatchPiece:
         A record has its key behind the key's length, which tells `c7` from `c77` and from most values."""
         content = bytes(self.content)
         return any(_last_length_byte(key) + key in content for key in keys)
+
+    def may_have_dead_letters(self) -> bool:
+        """Returns False if no header names an original topic. Header names are length-prefixed like keys."""
+        return self.may_have(name.encode() for name in ORIGIN_HEADERS)
 
 
 @dataclass(frozen=True, slots=True)

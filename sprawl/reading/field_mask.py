@@ -11,12 +11,11 @@ from typing import Any, Final
 
 from sprawl.config.http_settings import MaskedField
 from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.mask_rules import HIDDEN
 from sprawl.reading.record_fields import FieldsOfRecord
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.framing import RecordPart
 from sprawl_protocol.records import Record
-
-HIDDEN: Final = "•••"
 
 
 @dataclass(slots=True)
@@ -31,6 +30,7 @@ class FieldMask:
     def __init__(self, fields: Sequence[MaskedField]) -> None:
         self._by_part = {part: [each.steps for each in fields if each.part == part] for part in RecordPart}
         self._headers = [each.steps for each in fields if each.part == "headers"]
+        self.hides_key: Final = bool(self._by_part[RecordPart.KEY])
 
     def masked(self, record: Record, codecs: LoadedCodecs | None) -> Record:
         """Returns a copy without the fields. `codecs`: None without a schema registry. Raises `SchemaNeeded`."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from functools import partial
 from hashlib import blake2b
 from typing import Final
@@ -11,6 +12,8 @@ from sprawl.contract.hotspots import SampledKey
 from sprawl.partitions.partition import Partition
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import ReadBudget
+from sprawl.reading.mask_rules import HIDDEN, MaskRules
+from sprawl.reading.subjects import origins_of
 from sprawl.runtime.turns import InThread
 from sprawl_protocol.records import Record, headers
 
@@ -45,6 +48,16 @@ async def frequent_keys(partition: Partition, in_thread: InThread, newest: int =
 
 def key_text(key: bytes) -> str:
     return key[:_SHOWN_BYTES].decode(errors="backslashreplace")
+
+
+def shown_key(key: SampledKey, rules: Sequence[str]) -> str:
+    """Returns the text of a key whose reader is not known yet, so the masked key of a dead letter is hidden from all.
+
+    The masks of the key's own topic are applied later, for each reader."""
+    if key.headers is None:
+        return HIDDEN if rules else key_text(key.key)
+    origins = origins_of(Record(0, -1, key.key, None, list(key.headers)))
+    return HIDDEN if MaskRules(rules, may_alter=lambda _: False).hides_key(origins) else key_text(key.key)
 
 
 class _KeyCounts:

@@ -97,6 +97,10 @@ class RecordReader:
         """Returns the record as the user may see it. Only for work in `run`."""
         return record if self.mask is None else self.mask.masked(record, self.codecs)
 
+    def hides_key_of(self, record: Record) -> bool:
+        """Returns True if the user may neither see the record's key nor search for it. Only for work in `run`."""
+        return self.mask is not None and self.mask.hides_key_of(record)
+
     def visible(self, records: Iterable[Record | LeftOut]) -> Iterator[Record | LeftOut]:
         """Does the same for many records, and lets the event loop go on in between."""
         for record in resting(records):

@@ -1,8 +1,4 @@
-"""Hides fields in the records of one topic from somebody who may not alter it.
-
-The rules of a topic also hold for dead letters from it, because their headers name the topic. So a reader of dead
-letters sees such a field only with the permission to alter the original topic.
-"""
+"""Hides fields in the records of one topic, as `mask_rules.py` decides."""
 
 from __future__ import annotations
 
@@ -12,7 +8,9 @@ from typing import Final
 from sprawl.config.http_settings import MaskedField
 from sprawl.reading.field_mask import FieldMask
 from sprawl.reading.loaded_codecs import LoadedCodecs
+from sprawl.reading.mask_rules import MaskRules, may_alter_topic
 from sprawl.reading.subjects import origins_of
+from sprawl.security.access import Authorizer, Requester
 from sprawl_protocol.records import Record
 
 _QUOTING: Final = (
@@ -44,8 +42,7 @@ class TopicMask:
     def __init__(self, name: str, rules: Sequence[str], may_alter: Callable[[str], bool]) -> None:
         """`rules` are those of `sprawl.masked.fields`."""
         self._name = name
-        self._rules = list(map(MaskedField.parse, rules))
-        self._may_alter = may_alter
+        self._rules = MaskRules(rules, may_alter)
         self._by_origins: dict[frozenset[str], FieldMask | None] = {}
         self.judge(frozenset())
 
@@ -57,18 +54,31 @@ class TopicMask:
     @property
     def hides_keys(self) -> bool:
         """Returns True if the user may not see all of the topic's own keys."""
-        return self.hides_own_fields and any(rule.part == "key" and rule.is_in(self._name) for rule in self._rules)
+        mask = self._by_origins[frozenset()]
+        return mask is not None and mask.hides_key
+
+    def hides_key_of(self, record: Record) -> bool:
+        """Returns True if the user may not see all of the record's key. Raises `OriginNeeded`."""
+        mask = self._mask_of(record)
+        return mask is not None and mask.hides_key
 
     def masked(self, record: Record, codecs: LoadedCodecs | None) -> Record:
         """Returns the record itself if nothing of it is hidden. Raises `SchemaNeeded`, `OriginNeeded`."""
+        mask = self._mask_of(record)
+        return record if mask is None else mask.masked(record, codecs)
+
+    def _mask_of(self, record: Record) -> FieldMask | None:
         origins = frozenset(origins_of(record) if record.headers else ())
         if origins not in self._by_origins:
             raise OriginNeeded(self, origins)
-        mask = self._by_origins[origins]
-        return record if mask is None else mask.masked(record, codecs)
+        return self._by_origins[origins]
 
     def judge(self, origins: frozenset[str]) -> None:
         """Decides about records that were copied from these topics."""
-        topics = [each for each in (self._name, *origins) if not self._may_alter(each)]
-        hidden = [rule for rule in self._rules if any(map(rule.is_in, topics))]
+        hidden = self._rules.hidden_fields([self._name, *origins])
         self._by_origins[origins] = FieldMask([*hidden, *(_QUOTES if origins else ())]) if hidden else None
+
+
+def mask_for(authorizer: Authorizer, user: Requester, name: str, rules: Sequence[str]) -> TopicMask | None:
+    """Returns the mask that applies when a user reads a topic, or None if `sprawl.masked.fields` has no rules."""
+    return TopicMask(name, rules, may_alter_topic(authorizer, user)) if rules else None

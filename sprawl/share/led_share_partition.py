@@ -16,6 +16,7 @@ from sprawl.contract.client_facts import LONGEST_NAME, ClientFact, ClientFactKin
 from sprawl.contract.deliveries import WaitingRecord
 from sprawl.partitions.partition import Partition
 from sprawl.partitions.watchers import Watchers
+from sprawl.reading.mask_rules import MaskRules
 from sprawl.reporting.client_journal import ClientJournal
 from sprawl.runtime import Clock
 from sprawl.runtime.turns import InThread, without_thread
@@ -203,15 +204,15 @@ class LedSharePartition:
             records.log_start_moved(log_start)
         return records.next_offset()
 
-    async def waiting(self, most: int, in_thread: InThread = without_thread) -> list[WaitingRecord]:
+    async def waiting(self, most: int, masks: MaskRules, in_thread: InThread = without_thread) -> list[WaitingRecord]:
         """Returns the oldest records that wait for their keys, or pause. Raises `ApiError`."""
         if self._records is None or self._refusal is not None or not self.records.has_queue:
             return []
 
         records = self.queued()
-        return (
-            [] if records is None else await waiting_records(self.partition, records, most, self._now_ms(), in_thread)
-        )
+        if records is None:
+            return []
+        return await waiting_records(self.partition, records, most, self._now_ms(), masks, in_thread)
 
     def acquire(
         self, member_id: str, fetched: FetchedRecords, *, max_records: int, batch_size: int, exact: bool

@@ -12,6 +12,8 @@ from sprawl.contract.deliveries import WaitingRecord, WaitReason
 from sprawl.partitions.partition import Partition
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.left_out import LeftOut
+from sprawl.reading.mask_rules import MaskRules
+from sprawl.reading.subjects import origins_of
 from sprawl.runtime.turns import InThread
 from sprawl.share.queued_share_partition import QueuedSharePartition
 
@@ -33,8 +35,17 @@ class StuckKey:
         return f"the key of the record at offset {self.offset}"
 
 
+@dataclass(frozen=True, slots=True)
+class _WaitingContent:
+    key: bytes | None
+    """The first `_KEY_BYTES` of the key."""
+    timestamp: int
+    origins: list[str]
+    """The topics that a dead letter was copied from."""
+
+
 async def waiting_records(
-    partition: Partition, records: QueuedSharePartition, most: int, now_ms: float, in_thread: InThread
+    partition: Partition, records: QueuedSharePartition, most: int, now_ms: float, masks: MaskRules, in_thread: InThread
 ) -> list[WaitingRecord]:
     """Returns the oldest waiting records. Raises `ApiError`."""
     pauses = records.queue.pauses
@@ -61,15 +72,15 @@ async def waiting_records(
                 None if delivery is None else max(now_ms - delivery.began_ms, 0.0) / 1000,
             )
         )
-    return await _with_contents(partition, waiting, in_thread)
+    return await _with_contents(partition, waiting, masks, in_thread)
 
 
 async def _with_contents(
-    partition: Partition, waiting: Sequence[WaitingRecord], in_thread: InThread
+    partition: Partition, waiting: Sequence[WaitingRecord], masks: MaskRules, in_thread: InThread
 ) -> list[WaitingRecord]:
     """Adds keys and timestamps. Leaves out records that the log has lost. Raises `ApiError`."""
     offsets = {record.offset for record in waiting}
-    contents: dict[int, tuple[bytes | None, int]] = {}
+    contents: dict[int, _WaitingContent] = {}
     for record in waiting:
         if record.offset not in contents and record.offset >= partition.log.log_start_offset:
             read = await partition.read(record.offset, 1, partition.high_watermark, minimum_one=True)
@@ -77,17 +88,19 @@ async def _with_contents(
             contents.update(await in_thread(partial(_keys_at, batches, offsets)))
     kept = [record for record in waiting if record.offset in contents]
     for record in kept:
-        key, record.written_ms = contents[record.offset]
-        record.key = None if key is None else key.decode(errors="backslashreplace")
+        content = contents[record.offset]
+        record.written_ms = content.timestamp
+        if content.key is not None and not masks.hides_key([partition.topic, *content.origins]):
+            record.key = content.key.decode(errors="backslashreplace")
     return kept
 
 
-def _keys_at(batches: StoredBatches, offsets: Collection[int]) -> dict[int, tuple[bytes | None, int]]:
-    """Returns the beginnings of the keys, and the timestamps."""
+def _keys_at(batches: StoredBatches, offsets: Collection[int]) -> dict[int, _WaitingContent]:
     contents = {}
     for record in batches.records():
         if record.offset in offsets:
             known = record.beginning if isinstance(record, LeftOut) else record
             key = None if known is None or known.key is None else bytes(known.key[:_KEY_BYTES])
-            contents[record.offset] = key, record.timestamp
+            origins = [] if known is None else origins_of(known)
+            contents[record.offset] = _WaitingContent(key, record.timestamp, origins)
     return contents

@@ -13,7 +13,6 @@ from sprawl.reading.batches import BatchPiece, StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.loaded_codecs import LoadedCodecs
-from sprawl.reading.subjects import ORIGIN_HEADERS
 from sprawl.reading.topic_mask import TopicMask
 from sprawl.schemas.errors import NotFramed
 from sprawl.schemas.framing import RecordPart, SchemaId, headers_of, unframe
@@ -92,6 +91,4 @@ def _batches(records: Sequence[Record]) -> Iterator[bytearray]:
 
 
 def _may_have_dead_letters(batches: StoredBatches) -> bool:
-    """A header has its name behind the name's length, as a record has its key."""
-    names = [name.encode() for name in ORIGIN_HEADERS]
-    return any(isinstance(piece, BatchPiece) and piece.may_have(names) for piece in batches.pieces())
+    return any(isinstance(piece, BatchPiece) and piece.may_have_dead_letters() for piece in batches.pieces())

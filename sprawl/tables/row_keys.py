@@ -9,6 +9,7 @@ import msgspec
 import pyarrow as pa
 from pyarrow import parquet
 
+from sprawl.reading.subjects import ORIGIN_HEADERS
 from sprawl.schemas.framing import RecordPart
 from sprawl.tables.conversion import RowKeys
 from sprawl.tables.table_columns import INVALID_RECORDS, KAFKA
@@ -16,6 +17,8 @@ from sprawl_protocol.records import Record, build_batch
 
 _COLUMNS: Final = [f"{KAFKA}.{name}" for name in ("partition", "key", "headers", "tombstone")]
 _ROWS_AT_ONCE: Final = 4096
+_KEPT_HEADERS: Final = {RecordPart.KEY.header, *ORIGIN_HEADERS}
+"""The search needs the key's schema, and the original topic of a dead letter for its mask."""
 
 
 class RowKeyReader:
@@ -38,7 +41,7 @@ def _keys_of(file: parquet.ParquetFile) -> RowKeys:
                 problem = "it has invalid records whose keys are unknown"
             elif not row["tombstone"]:
                 headers = [(header["name"], header["value"]) for header in row["headers"] or ()]
-                naming = [header for header in headers if header[0] == RecordPart.KEY.header]
+                naming = [header for header in headers if header[0] in _KEPT_HEADERS]
                 records = by_partition[row["partition"]]
                 records.append(Record(len(records), 0, row["key"], b"", naming))
         for partition, records in by_partition.items():

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from base64 import b64encode
 from pathlib import Path
 from typing import Any
 
@@ -78,3 +79,23 @@ async def test_a_search_by_key_reads_no_batches_without_it(tmp_path: Path, monke
             body["positions"] = answer["positions"]
             found += [record["value"] for record in answer["records"]]
         assert (sorted(found), partitions) == (["1", "4"], {0, 2})
+
+
+async def test_erasure_search_does_not_confirm_the_masked_key_of_a_dead_letter(tmp_path):
+    async with asked(tmp_path, **RESTRICTED, sprawl_masked_fields="patients:key") as api:
+        await api.world.create("failed")
+        await api.allow("User:ann", "patients", "alter")
+        await keyed(api, "failed", ("ada", 1), headers=[{"name": "__dlq.errors.topic", "value": "patients"}])
+        await keyed(api, "failed", ("bob", 2), headers=[{"name": "__dlq.errors.topic", "value": "orders"}])
+
+        async def search(key):
+            return await api.get(f"/v1/topics/failed/stored-key?keys={b64encode(key).decode()}")
+
+        right_guess = await search(b"ada")
+        assert right_guess == await search(b"eve")
+        assert right_guess["values"] == []
+        assert "masked keys were not searched" in right_guess["unsearched"][0]
+        assert len((await search(b"bob"))["values"]) == 1
+        await api.allow("User:ANONYMOUS", "patients", "alter")
+        unmasked = await search(b"ada")
+        assert (len(unmasked["values"]), unmasked["unsearched"]) == (1, [])

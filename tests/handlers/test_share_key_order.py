@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from sprawl.partitions.partition import Partition
+from sprawl.reading.mask_rules import MaskRules
 from sprawl.share.queue_reading import KeptBatches
 from sprawl.share.record_states import DeliverySettings
 from sprawl.share.share_sessions import CLOSING
@@ -290,6 +291,19 @@ async def test_two_records_of_a_key_that_end_together_do_not_come_again(tmp_path
         assert await member.fetch() == []
 
 
+@pytest.mark.parametrize(("may_alter", "keys"), [(False, [None, "bob"]), (True, ["ada", "bob"])])
+async def test_waiting_dead_letters_keep_the_key_mask_of_their_topic(tmp_path, may_alter, keys):
+    async with ordered(tmp_path) as node:
+        letters = [(b"ada", b"patients"), (b"bob", b"orders")] * 2
+        records = [Record(0, 1_000, key, b"v", [("__dlq.errors.topic", origin)]) for key, origin in letters]
+        view = memoryview(build_batch(records))
+        await node.led.append(view, read_header(view), all_replicas=True).wait()
+        assert offsets(await Member(node).fetch()) == [0, 1]
+        [share] = node.partitions.of_group("g")
+        waiting = await share.waiting(10, MaskRules(["patients:key"], may_alter=lambda _: may_alter))
+        assert [record.key for record in waiting] == keys
+
+
 async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
     pause = {"share.release.backoff.mode": "fixed", "share.release.backoff.ms": "60000"}
     async with ordered(tmp_path, **pause) as node:
@@ -298,7 +312,7 @@ async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
         assert offsets(await member.fetch()) == [0, 2, 4]
         assert await member.acknowledge((2, 2, RELEASE)) is ErrorCode.NONE
         [share] = node.partitions.of_group("g")
-        found = await share.waiting(10)
+        found = await share.waiting(10, MaskRules([], may_alter=lambda _: False))
         assert [(each.offset, each.key, each.reason, each.behind) for each in found] == [
             (1, "a", "key", 0),
             (2, "b", "pause", None),
@@ -308,7 +322,7 @@ async def test_waiting_records_say_why_they_wait(tmp_path: Path) -> None:
         assert (behind_member.member_id, behind_pause.member_id) == ("m1", None)
         assert (paused.deliveries, behind_member.pause_seconds) == (1, None)
         assert 40 < min(paused.pause_seconds or 0, behind_pause.pause_seconds or 0) <= 72
-        assert [each.offset for each in await share.waiting(1)] == [1]
+        assert [each.offset for each in await share.waiting(1, MaskRules([], may_alter=lambda _: False))] == [1]
         [(*_, summary)] = node.partitions.summaries()
         assert (summary.locked, summary.waiting, summary.paused) == (2, 2, 1)
 

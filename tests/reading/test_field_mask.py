@@ -8,8 +8,11 @@ import pytest
 
 from sprawl.config.definitions import parses
 from sprawl.config.http_settings import MaskedField
-from sprawl.reading.field_mask import HIDDEN, FieldMask
+from sprawl.contract.hotspots import SampledKey
+from sprawl.reading.field_mask import FieldMask
+from sprawl.reading.key_sample import shown_key
 from sprawl.reading.loaded_codecs import LoadedCodecs, SchemaNeeded
+from sprawl.reading.mask_rules import HIDDEN
 from sprawl.schemas.avro import AvroCodec
 from sprawl.schemas.errors import UnknownSchema
 from sprawl.schemas.topic_subjects import TopicPart
@@ -72,3 +75,17 @@ def test_rules_name_topics_and_paths() -> None:
     rule = MaskedField.parse("customers.*:value.card.number")
     assert [rule.is_in(each) for each in ("customers.eu", "customers", "orders")] == [True, False, False]
     assert not any(parses(MaskedField.parse, each) for each in ("value.card", ":value.x", "a:body.x", "a:value..x"))
+
+
+@pytest.mark.parametrize(
+    ("headers", "rules", "shown"),
+    [
+        ([("__dlq.errors.topic", b"patients")], ["patients:key"], HIDDEN),
+        ([("__dlq.errors.topic", b"patients")], ["patients:value"], "ada"),
+        ([("__dlq.errors.topic", b"orders")], ["patients:key"], "ada"),
+        (None, ["patients:key"], HIDDEN),
+        (None, [], "ada"),
+    ],
+)
+def test_hot_key_of_a_lagging_group_keeps_the_mask_of_its_original_topic(headers, rules, shown):
+    assert shown_key(SampledKey(b"ada", headers, 1.0, 1.0), rules) == shown
