@@ -34,7 +34,8 @@ from sprawl_protocol.field_io import (
 )
 from sprawl_protocol.layout import Layout, construct_of
 from sprawl_protocol.message import Response, StoredRecord, Struct
-from sprawl_protocol.primitives import MAX_TEXT_BYTES, Blob, Boolean, Buffer, Fixed, RecordsBlob, Sequence, Text, Uuid
+from sprawl_protocol.primitives import Blob, Boolean, Buffer, Fixed, RecordsBlob, Sequence, Text, Uuid
+from sprawl_protocol.text import MAX_TEXT_BYTES, MAX_UNCHECKED_BYTES, check_text, decode_string
 
 BROKERS_MORE: Final = 32
 """Answers and stored records come from brokers, and may tell of 100,000 partitions: so many times `FREE_ALLOCATION`."""
@@ -107,6 +108,8 @@ _RUNTIME: Final = {
     "trailing": trailing,
     "unsupported": unsupported,
     "null_in": null_in,
+    "check_text": check_text,
+    "decode_string": decode_string,
     "ProtocolError": ProtocolError,
     "struct_error": struct.error,
     "unpack_from": struct.unpack_from,
@@ -266,7 +269,9 @@ class _ParserEmitter(_Emitter):
 
     def sized(self, content: Text | Blob, target: str) -> None:
         n = self.length(content)
-        made = "str(buf[pos:end], 'utf-8', 'replace')" if isinstance(content, Text) else "buf[pos:end]"
+        made = "buf[pos:end]"
+        if isinstance(content, Text):
+            made = f"str({made}, 'utf-8', 'replace') if {n} <= {MAX_UNCHECKED_BYTES} else decode_string({made})"
         if isinstance(content, RecordsBlob):
             made = f"{made}.tobytes() if {n} < {SMALL_BYTES} else {made}"
         self.line(f"if {n} >= 0:")
@@ -514,6 +519,8 @@ class _BuilderEmitter(_Emitter):
         self.line("else:")
         self.depth += 1
         self.flush()
+        if isinstance(content, Text):  # no parser would accept the result
+            self.line(f"if {n} > {MAX_TEXT_BYTES + 1}: check_text({data}.decode(), '{name}')")
         self.line(f"put_varint({self.out}, {n})")
         self.depth -= 1
 

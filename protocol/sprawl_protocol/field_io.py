@@ -25,7 +25,8 @@ from mypy_extensions import i64, mypyc_attr
 from sprawl_protocol.buffers import SMALL_BYTES, window
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.layout import UnsupportedField
-from sprawl_protocol.primitives import MAX_TEXT_BYTES, MAX_VARINT_BYTES, NO_ID, NULL, Buffer
+from sprawl_protocol.primitives import MAX_VARINT_BYTES, NO_ID, NULL, Buffer
+from sprawl_protocol.text import MAX_TEXT_BYTES, MAX_UNCHECKED_BYTES, check_text, decode_string
 
 IS_COMPILED: Final = not __file__.endswith((".py", ".pyc"))
 
@@ -184,7 +185,8 @@ class FieldReader:
         if length > MAX_TEXT_BYTES:
             bad_length(length, self._size - self._position)
         self._check_length(length, 1)
-        return self._bytes(length).decode("utf-8", "replace")
+        data = self._bytes(length)
+        return data.decode("utf-8", "replace") if length <= MAX_UNCHECKED_BYTES else decode_string(data)
 
     def nullable_records(self) -> Buffer | None:
         length = self.length()
@@ -292,6 +294,8 @@ class FieldWriter:
 
     def string(self, text: str) -> None:
         encoded = text.encode()
+        if len(encoded) > MAX_TEXT_BYTES:
+            check_text(text, "a string")
         self._string_length(len(encoded))
         self._out.write(encoded)
 

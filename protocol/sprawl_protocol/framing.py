@@ -31,6 +31,7 @@ from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import Response
 from sprawl_protocol.messages import REQUESTS
 from sprawl_protocol.primitives import INT32_MAX, Buffer
+from sprawl_protocol.text import MAX_UNCHECKED_BYTES, decode_string
 
 DEFAULT_MAX_FRAME: Final = 100 * 1024 * 1024
 SCRATCH_BYTES: Final = 64 * 1024
@@ -105,7 +106,8 @@ def parse_request_header(frame: Buffer) -> FrameHeader:
         end = body + length
         if end > len(frame):
             raise ProtocolError(f"a client id of {length} bytes where {len(frame) - body} are left")
-        client_id = window(frame, 0, end)[body:end].decode("utf-8", "replace")
+        data = window(frame, 0, end)[body:end]
+        client_id = data.decode("utf-8", "replace") if length <= MAX_UNCHECKED_BYTES else decode_string(data)
         body = end
     elif length != -1:
         raise ProtocolError(f"a client id of length {length}")

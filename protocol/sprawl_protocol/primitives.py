@@ -13,6 +13,7 @@ from uuid import UUID
 import construct
 
 from sprawl_protocol.errors import ProtocolError
+from sprawl_protocol.text import MAX_TEXT_BYTES, check_text, decode_string
 
 Buffer = bytes | bytearray | memoryview
 
@@ -22,8 +23,6 @@ INT32_MAX: Final = 2**31 - 1
 INT64_MAX: Final = 2**63 - 1
 INT64_MIN: Final = -(2**63)
 
-MAX_TEXT_BYTES: Final = 2**15 - 1
-"""Longest string. Compact lengths could be larger."""
 NULL: Final = -1
 MAX_VARINT_BYTES: Final = 5
 
@@ -147,7 +146,7 @@ class Uuid(construct.Construct):
 
 
 class Text(construct.Construct):
-    """UTF-8 behind its length in bytes. What is not UTF-8 is read as U+FFFD, as in Kafka: some clients send Latin-1."""
+    """UTF-8 after its length in bytes. `text.py` defines which strings are valid."""
 
     def __init__(self, compact: bool, nullable: bool) -> None:
         super().__init__()
@@ -161,12 +160,13 @@ class Text(construct.Construct):
             return None
         if length > MAX_TEXT_BYTES:
             raise ProtocolError(f"a string of {length} bytes; {MAX_TEXT_BYTES} is the limit")
-        return take(stream, length).decode("utf-8", "replace")
+        return decode_string(take(stream, length))
 
     def _build(self, obj: str | None, stream: io.BytesIO, context: Any, path: str) -> str | None:
         if obj is None:
             self.length.build_stream(NULL, stream)
         else:
+            check_text(obj, "a string")
             data = obj.encode("utf-8")
             self.length.build_stream(len(data), stream)
             stream.write(data)

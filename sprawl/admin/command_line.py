@@ -21,6 +21,7 @@ from sprawl.admin.declarations import CommandSet, DeclaredCommand, parameters_of
 from sprawl.admin.errors import INTERRUPTED, CommandExit, tolerate
 from sprawl.admin.kafka_flags import CommandShape, KafkaFlagError, other_command, own_verb, translated, verb_first
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, USAGE
+from sprawl_protocol.text import is_unicode
 
 _LAST_COUNTS: Final = frozenset(("bootstrap", "http", "output", "timeout", "watch"))
 _CREATE: Final = ("create", "add")
@@ -57,10 +58,11 @@ class Command(click.Command):
         return super().parse_args(ctx, words)
 
     def invoke(self, ctx: click.Context) -> Any:
-        for name, value in ctx.params.items():
+        for parameter in self.params:
+            value = ctx.params.get(parameter.name or "")
             for word in value if isinstance(value, list) else [value]:
-                if isinstance(word, str) and name not in _ANY_BYTES and not is_utf8(word):
-                    ctx.fail(f"{bytes_of(word)!r} is not UTF-8")
+                if isinstance(word, str) and parameter.name not in _ANY_BYTES and not is_unicode(word):
+                    raise click.BadParameter(f"{bytes_of(word)!r} is not UTF-8", ctx, parameter)
         return super().invoke(ctx)
 
 
@@ -181,10 +183,6 @@ class TopLevelGroup(CommandGroup):
 def bytes_of(word: str) -> bytes:
     """Returns a word of the command line as it was typed. Python keeps bytes that are not UTF-8 as lone surrogates."""
     return word.encode("utf-8", "surrogateescape")
-
-
-def is_utf8(word: str) -> bool:
-    return word.isascii() or not any("\ud800" <= character <= "\udfff" for character in word)
 
 
 _RESET: Final = "\x1b[0m"

@@ -43,6 +43,7 @@ from sprawl.wire.client import (
 )
 from sprawl.wire.sasl import SaslError, prove
 from sprawl.wire.tunnels import open_tunnel
+from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.layout import UnsupportedField
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import (
@@ -60,6 +61,7 @@ from sprawl_protocol.messages import (
     MetadataResponse,
 )
 from sprawl_protocol.primitives import INT32_MAX
+from sprawl_protocol.text import InvalidFieldError
 
 R = TypeVar("R", bound=Response)
 T = TypeVar("T")
@@ -130,7 +132,10 @@ class Session:
             client = await self._any() if broker is None else await self._at(broker)
             newest = client.version_for(type(message))
             chosen = newest if version is None else min(version, newest)
-            return await client.request(message, chosen, timeout=timeout, expect=answer)
+            with naming_invalid_field(message):
+                return await client.request(message, chosen, timeout=timeout, expect=answer)
+        except InvalidFieldError as problem:
+            raise ClusterRefusedError(str(problem), USAGE) from None
         except UnsupportedField as problem:
             raise ClusterRefusedError(f"The broker is too old for this command: {problem}.") from None
         except ClientError as problem:

@@ -36,6 +36,7 @@ from sprawl.coordinators.topic import CoordinatorKind
 from sprawl.groups.records import TOPIC as OFFSETS_TOPIC
 from sprawl.handlers.encoded_metadata import plain
 from sprawl.handlers.forwarder import NOBODY
+from sprawl.handlers.served_by import ActiveController
 from sprawl.metadata.cluster_state import STATE_TOPICS
 from sprawl.node.services import APIS, Services
 from sprawl.operations.alerts import merged
@@ -52,6 +53,7 @@ from sprawl.wire.client import ClientError
 from sprawl.wire.dispatch import Handler, RequestContext, answer_of
 from sprawl_protocol.api import ApiKey
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, ApiVersionsResponse
 
@@ -138,9 +140,15 @@ class ClusterClient:
         return node_id
 
     async def ask(self, caller: Caller, request: Request, expect: type[R]) -> R:
-        """Raises `ApiError`, `ClientError`."""
+        """Raises `ApiError`, `ClientError`, `InvalidFieldError`."""
         key = ApiKey(type(request).API_KEY)
-        answer = await answer_of(self._routes[key](self._context(caller, key), request))
+        context = self._context(caller, key)
+        if isinstance(APIS[key].served_by, ActiveController):
+            # The controller's own broker must reject what other brokers could not forward, such as `User:` plus a name
+            # of the maximum length.
+            with naming_invalid_field(request):
+                request.build(context.api_version)
+        answer = await answer_of(self._routes[key](context, request))
         if key is ApiKey.METADATA:
             answer = plain(answer)
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.api.problems import Problem
 from sprawl.contract.connectors import ConnectorAction, ConnectorStatus, ConnectorTask
+from sprawl.contract.fields import LongText
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.errors import RegistryError, SchemaError
 from sprawl.schemas.registry import RegistryUrl, ask_first
@@ -55,7 +56,7 @@ class ConnectorRoutes(HttpRoutes):
         self._audit(call, connector, action)
 
     @route("PUT", "/v1/connectors/{connector}/config", problems=(404, 409, 422, 501))
-    async def configure_connector(self, call: ApiCall, connector: str, body: dict[str, str | None]) -> None:
+    async def configure_connector(self, call: ApiCall, connector: str, body: dict[str, LongText | None]) -> None:
         """Create a connector, or replace its configuration."""
         self._cluster.require(call.caller, Operation.ALTER)
         path = f"/connectors/{quote(connector, safe='')}/config"

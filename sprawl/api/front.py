@@ -1,7 +1,8 @@
 """Guards all services of an HTTP address, such as the API and the schema registry.
 
 Two checks protect against requests that other sites make through a browser. A change must not come from a page of
-another site. A node that listens only on this machine must be addressed by a name of this machine.
+another site. A node that listens only on this machine must be addressed by a name of this machine. A third
+check rejects URLs that are not UTF-8, so that no service has to guess what they mean.
 """
 
 from __future__ import annotations
@@ -9,14 +10,17 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Mapping
 from typing import Final, Protocol
+from urllib.parse import unquote
 
 from sprawl.api.problems import Problem
 from sprawl.api.proxies import Proxies
 from sprawl.reporting.http import HttpPage, HttpRequest
+from sprawl_protocol.text import is_unicode
 
 log = logging.getLogger(__name__)
 
 SAFE: Final = ("GET", "HEAD")
+_QUOTED_CHARACTERS: Final = 100
 
 
 class HttpService(Protocol):
@@ -56,12 +60,30 @@ class HttpFront:
                 raise Problem(421, _why_misdirected(name))
             if service.changes and request.method not in SAFE and (site := foreign_site(request.headers, self._names)):
                 raise Problem(403, f"a page of another site ({site}) may not change {service.changes}")
+            _check_url(request)
             return await service.respond(request)
         except Problem as problem:
             return service.refusal(problem, request.path)
         except Exception:
             log.exception("HTTP: %s %s failed, answered with status 500", request.method, request.path)
             return service.refusal(Problem(500, "internal error: see the log of this node"), request.path)
+
+
+def _check_url(request: HttpRequest) -> None:
+    """Raises a `Problem` that names the path segment or the query parameter that is not UTF-8."""
+    if _is_utf8(f"{request.path}?{request.query}"):
+        return
+    fields = [(f"the path segment {segment[:_QUOTED_CHARACTERS]!r}", segment) for segment in request.path.split("/")]
+    fields += [
+        (f"the parameter {parameter.partition('=')[0][:_QUOTED_CHARACTERS]}", parameter)
+        for parameter in request.query.split("&")
+    ]
+    field = next(name for name, encoded in fields if not _is_utf8(encoded))
+    raise Problem(400, f"{field} is not UTF-8: percent-encode the UTF-8 bytes of its characters, ü as %C3%BC")
+
+
+def _is_utf8(percent_encoded: str) -> bool:
+    return is_unicode(unquote(percent_encoded, errors="surrogateescape"))
 
 
 LOOPBACK: Final = frozenset({"localhost", "127.0.0.1", "::1"})

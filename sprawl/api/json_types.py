@@ -1,4 +1,6 @@
-"""Derives the JSON type of a value from its annotation, and reads requests by that type.
+"""Derives the JSON type of a value from its annotation, and validates and reads requests by that type.
+
+The broker that receives a request validates it here, so the response does not depend on where it would be carried out.
 
 msgspec could read them too. But its errors name neither the allowed values nor the available fields, and it has no
 unions of untagged objects, which the keys and values of records are.
@@ -8,6 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import enum
+import math
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
@@ -20,7 +23,8 @@ from uuid import UUID
 from msgspec import UNSET, Struct, UnsetType, structs
 
 from sprawl.api.problems import Problem
-from sprawl.contract.fields import Spec
+from sprawl.contract.fields import INT64, Spec
+from sprawl_protocol.text import MAX_TEXT_BYTES, InvalidFieldError, check_text
 
 _KINDS: Final[Mapping[type, str]] = {
     bool: "boolean",
@@ -32,6 +36,7 @@ _KINDS: Final[Mapping[type, str]] = {
     NoneType: "null",
 }
 _ANY_VALUE: Final = Spec()
+_QUOTED_CHARACTERS: Final = 40
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +129,7 @@ def _declared_fields(struct: Any) -> Iterator[tuple[str, str, bool, bool]]:
 
 
 def read_json(expected: JsonType, value: object, position: str = "the body") -> object:
-    """Converts parsed JSON to the expected type. Raises a `Problem` that names the invalid place."""
+    """Converts parsed JSON to the expected type. Raises a `Problem` or an `InvalidFieldError` that names the field."""
     if expected.alternatives:
         for alternative in expected.alternatives:
             with suppress(Problem):
@@ -138,6 +143,7 @@ def read_json(expected: JsonType, value: object, position: str = "the body") -> 
     if value is None:
         return None
     _check_spec(expected.spec, value, position)
+    _check_encodable(expected, value, position)
     if isinstance(value, dict) and expected.fields is not None:
         return expected.build(**_read_fields(expected.fields, value, position))
     if isinstance(value, dict) and expected.items is not None:
@@ -151,7 +157,7 @@ def read_json(expected: JsonType, value: object, position: str = "the body") -> 
 
 
 def read_parameter(expected: JsonType, text: str, position: str) -> object:
-    """Converts a parameter of the path or the query to the expected type. Raises `Problem`."""
+    """Converts a parameter of the path or the query to the expected type. Raises as `read_json` does."""
     if "boolean" in expected.kinds:
         _check_spec(Spec(choices=("true", "false")), text, position)
         return text == "true"
@@ -189,6 +195,19 @@ def _check_spec(spec: Spec, value: object, position: str) -> None:
         raise Problem(400, f"{position} must be at least {spec.minimum}{unit}")
     if spec.maximum is not None and size > spec.maximum:
         raise Problem(400, f"{position} must be at most {spec.maximum}{unit}")
+
+
+def _check_encodable(expected: JsonType, value: object, position: str) -> None:
+    """Applies the limits that all fields share, including the keys of maps. Raises `InvalidFieldError`."""
+    if isinstance(value, str) and not expected.spec.is_record_data:
+        check_text(value, position, None if expected.spec.is_long else MAX_TEXT_BYTES)
+    elif isinstance(value, dict):
+        for name in value:
+            check_text(name, f"the key {name[:_QUOTED_CHARACTERS]!r} of {position}")
+    elif isinstance(value, float) and not math.isfinite(value):
+        raise InvalidFieldError(f"{position} must be a finite number")
+    elif isinstance(value, int) and "number" not in expected.kinds and not -INT64 - 1 <= value <= INT64:
+        raise InvalidFieldError(f"{position} must be between {-INT64 - 1} and {INT64}")
 
 
 def _in_words(kinds: tuple[str, ...]) -> str:

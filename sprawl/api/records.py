@@ -8,6 +8,7 @@ schema that encodes it: `{"schema": "7", "text": "..."}`.
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from functools import partial
 from typing import Annotated, Final
@@ -28,6 +29,7 @@ from sprawl.contract.records import (
     PostedRecords,
     RecordPage,
     RecordPosition,
+    ShownHeader,
 )
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.dead_letters import LetterSource, plan_redrive, redrive
@@ -48,6 +50,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
+from sprawl_protocol.text import check_text
 
 PAGE_BYTES: Final = 1024 * 1024
 """Decompressed bytes of the records in a response; the record that exceeds them begins the next response."""
@@ -57,6 +60,7 @@ _REDRIVE_BYTES: Final = 64 * 1024 * 1024
 _ENDS: Final = {"earliest": EARLIEST, "latest": LATEST}
 
 _OFFSET: Final = Spec(pattern="^(earliest|latest|[0-9]{1,19})$")
+_ESCAPED_BYTE: Final = re.compile(r"[\udc80-\udcff]")
 
 
 class RecordRoutes(HttpRoutes):
@@ -201,8 +205,14 @@ def _line(record: PostedRecord, position: str) -> RecordLine:
     parts = _parts(record).items()
     contents = {part: _content(new, f"{position}.{part}") for part, new in parts if isinstance(new, JsonBySchema)}
     key, value = (_bytes(new, f"{position}.{part}") for part, new in parts)
-    headers = tuple((header.name, _bytes(header.value, f"{position}.headers")) for header in record.headers)
+    headers = tuple(_header(header, f"{position}.headers[{at}]") for at, header in enumerate(record.headers))
     return RecordLine(key, value, headers, or_none(record.partition), or_none(record.timestamp), contents)
+
+
+def _header(header: ShownHeader, position: str) -> tuple[str, bytes | None]:
+    """In a name, U+DC80 to U+DCFF stand for bytes that are not UTF-8, as they do in responses."""
+    check_text(_ESCAPED_BYTE.sub("?", header.name), f"{position}.name", max_bytes=None)
+    return header.name, _bytes(header.value, f"{position}.value")
 
 
 def _content(content: JsonBySchema, position: str) -> Content:

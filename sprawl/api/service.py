@@ -26,6 +26,7 @@ from sprawl.schemas.exact_json import exact_number
 from sprawl.security.access import ANONYMOUS, Principal
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
+from sprawl_protocol.text import InvalidFieldError
 
 PREFIX: Final = "/v1/"
 DOCUMENT: Final = "/v1/openapi.json"
@@ -115,11 +116,10 @@ class ApiService:
             raise problem_of_refusal(refusal) from refusal
         except ClientError as error:
             raise problem_of_refusal(refusal_of(error)) from error
-        except UnicodeEncodeError:
-            raise Problem(400, "the request contains half a surrogate pair, which is invalid text") from None
+        except InvalidFieldError as error:
+            raise Problem(400, str(error)) from None
 
     async def _respond(self, request: HttpRequest) -> HttpPage:
-        _must_be_utf8(f"{request.path}?{request.query}")
         operations = self._operations or await self._known_operations()
         path = request.path.rstrip("/")
         is_open = (request.method, path) in self._open
@@ -174,13 +174,6 @@ def _names_in(steps: list[str], declared: list[str]) -> dict[str, str] | None:
         elif step != wanted:
             return None
     return names
-
-
-def _must_be_utf8(target: str) -> None:
-    try:
-        unquote(target, errors="strict")
-    except UnicodeDecodeError:
-        raise Problem(400, "the URL has letters that are not UTF-8: encode them as UTF-8, ü as %C3%BC") from None
 
 
 def _arguments(operation: HttpOperation, in_path: Mapping[str, str], query: str) -> dict[str, object]:

@@ -18,7 +18,18 @@ if TYPE_CHECKING:
 else:
     from msgspec.structs import replace as with_fields
 
-__all__ = ["INT16", "INT32", "INT64", "Omittable", "OnlyPlan", "Spec", "or_none", "with_fields"]
+__all__ = [
+    "INT16",
+    "INT32",
+    "INT64",
+    "LongText",
+    "Omittable",
+    "OnlyPlan",
+    "RecordText",
+    "Spec",
+    "or_none",
+    "with_fields",
+]
 
 T = TypeVar("T")
 
@@ -30,7 +41,11 @@ INT64: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class Spec:
-    """The values that a field may have. The limits apply to a number, or to the length of a text or list."""
+    """The values that a field may have. The limits apply to a number, or to the length of a text or list.
+
+    Every field also has the limits of Kafka's messages: text is valid Unicode of at most 32,767 bytes, an integer fits
+    into 64 bits, and any other number is finite.
+    """
 
     minimum: int | None = None
     maximum: int | None = None
@@ -41,10 +56,16 @@ class Spec:
     deprecated: bool = False
     is_open: bool = False
     """True: an answer may have further fields than its struct."""
+    is_long: bool = False
+    """True: the text may exceed 32,767 bytes, because it never becomes a string of a Kafka message."""
+    is_record_data: bool = False
+    """True: the text is part of a user's record, so the route's conversion to bytes validates it."""
 
 
 Omittable: TypeAlias = T | UnsetType
 """A field that JSON leaves out while its value is `msgspec.UNSET`."""
+LongText = Annotated[str, Spec(is_long=True)]
+RecordText = Annotated[str, Spec(is_record_data=True)]
 OnlyPlan = Annotated[bool, "True: only return what would change."]
 Live = Annotated[bool, "Pause the running members for the move. The answer may take a minute."]
 

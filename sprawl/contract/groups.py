@@ -9,7 +9,7 @@ from uuid import UUID
 from msgspec import UNSET, Struct, field
 
 from sprawl.contract.calls import NodeCall, NoQuery
-from sprawl.contract.fields import INT64, Live, Omittable, OnlyPlan, Spec
+from sprawl.contract.fields import INT32, INT64, Live, Omittable, OnlyPlan, Spec
 from sprawl.contract.partitions import NamedPartition
 from sprawl.contract.verdicts import GroupMemberChange, Verdict
 
@@ -160,7 +160,7 @@ class RebalanceQuery(OneGroup):
 class SeekOptions(Struct, omit_defaults=True):
     to: Annotated[Literal["earliest", "latest", "time", "offset"], "`time`: the first record of that time or later."]
     offset: Annotated[Omittable[int], "With `offset`: the offset, or the nearest in the log.", Spec(0, INT64)] = UNSET
-    partitions: Annotated[Omittable[list[Annotated[int, Spec(0)]]], Spec(1, 10_000)] = UNSET
+    partitions: Annotated[Omittable[list[Annotated[int, Spec(0, INT32)]]], Spec(1, 10_000)] = UNSET
     time: Annotated[Omittable[int], "With `time`: milliseconds since 1970.", Spec(0, INT64)] = UNSET
     topic: Annotated[Omittable[str], "Only this topic. Default: all topics that the group has read."] = UNSET
     plan: OnlyPlan = False

@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Struct
 
-from sprawl.contract.fields import INT32, INT64, Omittable, Spec
+from sprawl.contract.fields import INT32, INT64, LongText, Omittable, RecordText, Spec
 from sprawl.contract.stored_keys import StoragePlace
 
 MOST_RECORDS: Final = 1000
@@ -17,7 +17,7 @@ MOST_SEARCHED_PARTITIONS: Final = 100
 
 
 class Base64Bytes(Struct):
-    base64: str
+    base64: RecordText
 
 
 class PlainJson(Struct):
@@ -26,18 +26,18 @@ class PlainJson(Struct):
 
 class JsonBySchema(Struct):
     schema: Annotated[str, "Id, GUID or subject; a Protobuf message may follow `#`.", Spec(1)]
-    text: Annotated[str, "JSON."]
+    text: Annotated[RecordText, "JSON."]
 
 
-ShownBytes = Annotated[str | Base64Bytes | None, "UTF-8 as a string, other bytes in base64."]
+ShownBytes = Annotated[RecordText | Base64Bytes | None, "UTF-8 as a string, other bytes in base64."]
 NewContent = Annotated[
-    str | Base64Bytes | PlainJson | JsonBySchema | None,
+    RecordText | Base64Bytes | PlainJson | JsonBySchema | None,
     "UTF-8 as a string, bytes in base64, JSON, or JSON as text that a schema of the registry encodes.",
 ]
 
 
 class ShownHeader(Struct):
-    name: str
+    name: RecordText
     value: ShownBytes
 
 
@@ -119,14 +119,14 @@ class SearchOrder(StrEnum):
 
 
 class SearchPosition(Struct):
-    partition: Annotated[int, Spec(0)]
+    partition: Annotated[int, Spec(0, INT32)]
     offset: Annotated[int, Spec(0)]
     time: Annotated[Omittable[int], "Timestamp of the record before this position. Keeps the order of time."] = UNSET
 
 
 class SearchRequest(Struct):
     order: Annotated[SearchOrder, "`newest`: from the end back. `oldest`: onwards."] = SearchOrder.NEWEST
-    partitions: Annotated[tuple[Annotated[int, Spec(0)], ...], Spec(1, MOST_SEARCHED_PARTITIONS)] = ()
+    partitions: Annotated[tuple[Annotated[int, Spec(0, INT32)], ...], Spec(1, MOST_SEARCHED_PARTITIONS)] = ()
     positions: Annotated[
         tuple[SearchPosition, ...],
         "`newest` goes on before these, `oldest` at them.",
@@ -134,7 +134,7 @@ class SearchRequest(Struct):
     ] = ()
     since: Annotated[Omittable[int], "Leaves out older records: milliseconds since 1970.", Spec(0, INT64)] = UNSET
     contains: Annotated[str, "Text in key, value or a header. Ignores case and JSON escapes.", Spec(maximum=1000)] = ""
-    filter: Annotated[str, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
+    filter: Annotated[LongText, 'Conditions for fields, such as `value.customer == "ada" && value.total > 100`.'] = ""
     limit: Annotated[int, "Number of records. Default: 50.", Spec(1, MOST_MATCHES)] = 50
 
 

@@ -12,7 +12,7 @@ from sprawl.contract.topics import RestField
 
 
 class SqlRequest(Struct):
-    query: Annotated[str, "A query in DuckDB's SQL. Topics are its tables.", Spec(1, 100_000)]
+    query: Annotated[str, "A query in DuckDB's SQL. Topics are its tables.", Spec(1, 100_000, is_long=True)]
     rows: Annotated[int, "Largest number of rows. Default: 10000.", Spec(1, 100_000)] = 10_000
     records: Annotated[
         Omittable[int],

@@ -6,6 +6,7 @@ Has no I/O. An answer may come with records; it counts once these are written.
 from __future__ import annotations
 
 import json
+import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -27,10 +28,13 @@ from sprawl.registry.tags import tags_in
 from sprawl.schemas.errors import SchemaError
 from sprawl.schemas.exact_json import exact_number, write_json
 from sprawl.security.access import Operation
+from sprawl_protocol.text import InvalidFieldError, check_text
 
 _MOST_SCHEMAS: Final = 1000
 """Schemas in one answer; clients ask for further ones with `offset`."""
 _LONG: Final = 64 * 1024
+_QUOTED_CHARACTERS: Final = 40
+_POSITION_CHARACTERS: Final = 200
 _OF_READERS: Final = ("ts", "deleted")
 """Parts of a version that a client knows already if it has sent the schema."""
 _ANY: Final = "-"
@@ -637,7 +641,28 @@ def _body(text: str) -> JsonObject:
         raise RegistryRefusal(400, f"the body is invalid JSON: {problem}") from None
     if not isinstance(body, dict):
         raise RegistryRefusal(400, "the body must be a JSON object")
+    try:
+        _check_values(body)
+    except InvalidFieldError as problem:
+        raise RegistryRefusal(400, str(problem)) from None
     return body
+
+
+def _check_values(body: JsonObject) -> None:
+    """Raises `InvalidFieldError` for keys and values that other readers of `_schemas` could not parse."""
+    pending: list[tuple[str, Any]] = [("the body", body)]
+    while pending:
+        position, value = pending.pop()
+        if isinstance(value, dict):
+            for name, member in value.items():
+                check_text(name, f"the key {name[:_QUOTED_CHARACTERS]!r} of {position}", max_bytes=None)
+                pending.append((f"{position}.{name}"[:_POSITION_CHARACTERS], member))
+        elif isinstance(value, list):
+            pending += ((f"{position}[{at}]"[:_POSITION_CHARACTERS], item) for at, item in enumerate(value))
+        elif isinstance(value, str):
+            check_text(value, position, max_bytes=None)
+        elif isinstance(value, float) and not math.isfinite(value):
+            raise InvalidFieldError(f"{position} must be a finite number")
 
 
 def _number(text: str) -> int:

@@ -29,6 +29,7 @@ from sprawl.runtime import Runtime
 from sprawl.runtime.http_get import http_request
 from sprawl.security.access import GROUP_PREFIX, UNKNOWN_GROUPS, Principal
 from sprawl.security.logins import AuthenticatedClient, LoginRefused, SaslReply
+from sprawl_protocol.text import InvalidFieldError, check_text
 
 _ALGORITHMS: Final = (
     *("RS256", "RS384", "RS512", "PS256", "PS384", "PS512"),
@@ -137,6 +138,12 @@ def user_in(claims: Mapping[str, Any], rules: BearerRules) -> BearerUser:
     groups = frozenset(GROUP_PREFIX + name for name in groups_in(claims, rules.groups_claim) or ())
     if groups_in(claims, f"_claim_names.{rules.groups_claim}"):  # Entra ID leaves out more than 200 groups
         groups |= {UNKNOWN_GROUPS}
+    try:
+        check_text(f"User:{user}", f"the claim {rules.user_claim}")
+        for group in groups:
+            check_text(group, f"a group in the claim {rules.groups_claim}")
+    except InvalidFieldError as problem:
+        raise InvalidToken(str(problem)) from None
     return BearerUser(user, _time(claims, "exp"), groups)
 
 

@@ -15,6 +15,7 @@ from cryptography import x509
 from cryptography.x509.oid import NameOID
 
 from sprawl.security.key_stores import UNREADABLE
+from sprawl_protocol.text import InvalidFieldError, check_text
 
 _RULE: Final = re.compile(
     r"(?P<default>DEFAULT)|RULE:(?P<pattern>(?:\\.|[^\\/])*)/(?P<replacement>(?:\\.|[^\\/])*)/(?P<case>[LU]?)"
@@ -77,8 +78,13 @@ class PrincipalMapping:
         """Returns the user name for a subject. Raises `PrincipalRefused`."""
         for rule in self._rules:
             name = subject if rule is None else rule.apply(subject)
-            if name is not None:
-                return name
+            if name is None:
+                continue
+            try:
+                check_text(f"User:{name}", "the user name of the certificate")
+            except InvalidFieldError as problem:
+                raise PrincipalRefused(str(problem)) from None
+            return name
         raise PrincipalRefused(f"no rule of ssl.principal.mapping.rules fits the certificate of {subject!r}")
 
 

@@ -21,10 +21,11 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import compute
 
-from sprawl.tables.fitting import has_content, is_utf8
+from sprawl.tables.fitting import has_content
 from sprawl.tables.schema import MOST_COLUMNS, column_name, has_no_content, source_name, value_type
 from sprawl.tables.simple_kinds import EXACT_DECIMAL, EXACT_FLOAT, WHOLE_DECIMAL, Kind, Simple, simple
 from sprawl.tables.table_columns import TableSchema
+from sprawl_protocol.text import is_unicode
 
 DEEPEST: Final = 4
 """Levels of objects that have columns. Deeper ones are text."""
@@ -164,7 +165,7 @@ class FieldKinds:
         counts = parent.fields.get(name)
         if counts is None:
             counts = FieldCounts()
-            if self._size < _MOST_COUNTED and is_utf8(name):
+            if self._size < _MOST_COUNTED and is_unicode(name):
                 parent.fields[name] = counts
                 self._size += 1
         return counts

@@ -23,6 +23,7 @@ from sprawl.tables.resolution import Narrowed
 from sprawl.tables.schema import column_name, has_no_content, is_column_of, source_name, value_type
 from sprawl.tables.simple_kinds import double_rounds
 from sprawl.tables.table_columns import TableSchema
+from sprawl_protocol.text import is_unicode
 
 NOTHING: Final = object()
 """Stands for no rest, because null is a value."""
@@ -74,7 +75,7 @@ def paths_of(left: Any, path: str = "") -> Iterator[str]:
 def as_text(value: Any) -> str:
     """Returns the value as JSON."""
     text = write_json(value, COMPACT, default=_plain)
-    return text if is_utf8(text) else write_json(value, COMPACT, ensure_ascii=True, default=_plain)
+    return text if is_unicode(text) else write_json(value, COMPACT, ensure_ascii=True, default=_plain)
 
 
 def _plain(value: Any) -> Any:
@@ -342,7 +343,7 @@ def _unquoted(value: Any) -> Any:
 
 
 def _text(value: Any) -> str:
-    if not isinstance(value, str) or not is_utf8(value):
+    if not isinstance(value, str) or not is_unicode(value):
         raise ValueError("no text")
     return value
 
@@ -352,12 +353,3 @@ def as_string(value: Any) -> str:
     if isinstance(value, (dict, list, int, float)):
         return as_text(value)
     return _text(value if isinstance(value, str) else _plain(value))
-
-
-def is_utf8(text: str) -> bool:
-    """Half of a surrogate pair, which JSON can have, is no character."""
-    try:
-        text.encode()
-    except UnicodeEncodeError:
-        return False
-    return True

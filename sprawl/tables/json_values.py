@@ -17,7 +17,6 @@ from pyarrow import json as arrow_json
 
 from sprawl.tables.arrays import projected
 from sprawl.tables.field_kinds import DEEPEST
-from sprawl.tables.fitting import is_utf8
 from sprawl.tables.resolution import Narrowed
 from sprawl.tables.schema import (
     MOST_COLUMNS,
@@ -33,6 +32,7 @@ from sprawl.tables.schema import (
 )
 from sprawl.tables.simple_kinds import EXACT_FLOAT, TEXT, Simple, double_rounds, simple
 from sprawl.tables.table_columns import TableSchema, has_renewed
+from sprawl_protocol.text import is_unicode
 
 Shape: TypeAlias = "pa.DataType | Simple | dict[str, Shape] | list[Shape]"
 """Type of a value: objects have names with shapes, lists the shape of their items."""
@@ -111,7 +111,7 @@ def _shape(value: Any, levels: int) -> Shape:
         case Narrowed():
             return _shape(value.written, levels)
         case dict() if levels:
-            return {name: _shape(part, levels - 1) for name, part in value.items() if is_utf8(name)}
+            return {name: _shape(part, levels - 1) for name, part in value.items() if is_unicode(name)}
         case list():
             kind: Shape = _UNKNOWN
             for part in value:

@@ -204,3 +204,26 @@ def test_names_stay_text_and_defaults_can_be_merged():
 def test_an_error_names_its_line(text, message):
     with pytest.raises(ClusterRefusedError, match=message):
         read(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (r'acls: [{principal: "User:m\udcfcller", allow: read, topic: a}]', "the value of principal is not valid"),
+        (r'groups: {"team \ud83d": {}}', "the text is not valid Unicode"),
+        (f"acls: [{{principal: 'User:a', allow: read, topic: {'a' * 32_768}}}]", "the value of topic is too long"),
+    ],
+    ids=["value", "key", "long"],
+)
+def test_text_that_no_request_can_hold_is_reported_with_its_line(text, message):
+    with pytest.raises(ClusterRefusedError, match=f"t.yaml, line 1: {message}"):
+        read(text)
+
+
+def test_an_emoji_may_be_escaped_as_in_json():
+    assert read(json.dumps({"groups": {"😀": {}}})) == read("groups: {😀: {}}")
+
+
+def test_an_argument_that_no_request_can_hold_is_a_usage_error(admin):
+    result = admin("group", "describe", "g" * 32_768)
+    assert (result.exit_code, "is too long: it has 32768 bytes" in result.stderr) == (2, True), result.output

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+import math
+import re
 from typing import Annotated
 
 import pytest
 
 from sprawl.api.json_types import json_type, read_json
 from sprawl.api.problems import Problem
-from sprawl.contract.fields import Spec
+from sprawl.contract.fields import LongText, Spec
 from sprawl.contract.records import (
     Base64Bytes,
     JsonBySchema,
@@ -17,8 +19,10 @@ from sprawl.contract.records import (
     PostedRecord,
     SearchRequest,
     ShownBytes,
+    ShownHeader,
 )
 from sprawl.contract.topics import NewTopic, PartitionCount
+from sprawl_protocol.text import InvalidFieldError
 
 
 @pytest.mark.parametrize(
@@ -41,6 +45,30 @@ def test_an_invalid_value_is_named(annotation: object, value: object, detail: st
     with pytest.raises(Problem) as refusal:
         read_json(json_type(annotation), value)
     assert (refusal.value.status, refusal.value.detail) == (400, detail)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "detail"),
+    [
+        (NewTopic, {"name": "a", "configs": {"x": "team \ud83d"}}, "the body.configs.x is not valid Unicode"),
+        (NewTopic, {"name": "a", "configs": {"\udcfc": "1"}}, r"the key '\udcfc' of the body.configs is not valid"),
+        (NewTopic, {"name": "a", "configs": {"x": "é" * 16_384}}, "the body.configs.x is too long: it has 32768 bytes"),
+        (NewContent, {"schema": "\ud83d", "text": "1"}, "the body.schema is not valid Unicode"),
+        (LongText, "\ud83d", "the body is not valid Unicode"),
+        (list[int], [2**63], "the body[0] must be between -9223372036854775808 and 9223372036854775807"),
+        (list[float], [math.nan], "the body[0] must be a finite number"),
+    ],
+)
+def test_a_value_that_cannot_be_stored_is_named(annotation: object, value: object, detail: str) -> None:
+    with pytest.raises(InvalidFieldError, match=re.escape(detail)):
+        read_json(json_type(annotation), value)
+
+
+def test_record_data_is_exempt_from_the_limits_of_text() -> None:
+    long = "x" * 100_000
+    headers = [{"name": "\udcff", "value": {"base64": long}}]
+    record = read_json(json_type(PostedRecord), {"value": long, "key": {"json": {"\ud83d": long}}, "headers": headers})
+    assert record == PostedRecord(long, PlainJson({"\ud83d": long}), (ShownHeader("\udcff", Base64Bytes(long)),))
 
 
 def test_objects_of_a_union_are_told_apart_by_their_fields() -> None:

@@ -85,9 +85,12 @@ def test_wrong_tagged_fields_are_refused(tags, refusal):
 
 def test_strings_have_a_limit_and_need_not_be_utf8():
     body = m.FetchRequest(rack_id="x" * 32767).encode(17)
-    assert agreed_message(m.FetchRequest, 17, body.replace(b"x", b"\xff", 1)).rack_id == "\ufffd" + "x" * 32766
+    with pytest.raises(ProtocolError, match="32769 bytes after its invalid UTF-8 is replaced"):
+        agreed_message(m.FetchRequest, 17, body.replace(b"x", b"\xff", 1))
     with pytest.raises(ProtocolError, match="32768"):
-        agreed_message(m.FetchRequest, 17, m.FetchRequest(rack_id="x" * 32768).encode(17))
+        agreed_message(m.FetchRequest, 17, body.replace(b"\x80\x80\x02x", b"\x81\x80\x02xx"))
+    body = m.FetchRequest(rack_id="x" * 32765).encode(17)
+    assert agreed_message(m.FetchRequest, 17, body.replace(b"x", b"\xff", 1)).rack_id == "\ufffd" + "x" * 32764
 
 
 @pytest.mark.parametrize(

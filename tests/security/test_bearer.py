@@ -14,6 +14,7 @@ import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey, KeySet, OctKey
 
+from sprawl.config.access import BearerRules
 from sprawl.config.broker import BrokerConfig
 from sprawl.config.definitions import ConfigError
 from sprawl.handlers.login import ClientLogins
@@ -329,3 +330,18 @@ def test_a_hanging_issuer_delays_no_login_with_a_known_key(monkeypatch: pytest.M
         refreshing.cancel()
 
     play(story, sasl_oauthbearer_jwks_endpoint_refresh_ms="5000")
+
+
+@pytest.mark.parametrize(
+    ("claims", "message"),
+    [
+        ({"sub": "ann \ud83d"}, "the claim sub is not valid Unicode"),
+        ({"sub": "a" * 32_763}, "the claim sub is too long"),
+        ({"sub": "ann", "groups": ["billing", "m\udcfcller"]}, "a group in the claim groups is not valid Unicode"),
+    ],
+    ids=["surrogate", "long", "group"],
+)
+def test_names_that_cannot_be_forwarded_make_a_token_invalid(claims: dict[str, Any], message: str) -> None:
+    rules = BearerRules("", frozenset(), None, 0, "sub", 1.0, 1.0, 1.0, "groups")
+    with pytest.raises(InvalidToken, match=message):
+        user_in({"exp": 1, **claims}, rules)

@@ -53,3 +53,8 @@ def test_subjects_are_written_as_java_writes_them() -> None:
     assert (
         subject_of(certificate) == "CN=\\ ann\\#1,1.2.840.113549.1.9.1=#1605614062" + "2e63,O=Smith\\, Sons\\+Co,C=NL"
     )
+
+
+def test_a_name_that_cannot_be_forwarded_is_rejected() -> None:
+    with pytest.raises(PrincipalRefused, match="the user name of the certificate is too long"):
+        PrincipalMapping("DEFAULT").name_of("OU=" + "x" * 32_760)

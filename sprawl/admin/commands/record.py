@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 import click
 
 from sprawl.admin import completion
-from sprawl.admin.command_line import bytes_of, is_utf8
+from sprawl.admin.command_line import bytes_of
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import LOCAL, Bootstrap, OutputOption, Timeout, show_rows, target
@@ -50,6 +50,7 @@ from sprawl.runtime.real import RealRuntime
 from sprawl.schemas.framing import Header, RecordPart, SchemaName
 from sprawl.schemas.record_filter import FilterError, RecordFilter
 from sprawl_protocol.compression import Codec
+from sprawl_protocol.text import is_unicode
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -453,7 +454,7 @@ def _header(text: str) -> Header:
     name, has_value, value = text.partition("=")
     if not has_value or not name:
         fail(f"{text}: a header is NAME=VALUE, such as source=shell.", USAGE)
-    if not is_utf8(name):
+    if not is_unicode(name):
         fail(f"{bytes_of(name)!r}: a header's name is not UTF-8.", USAGE)
     return name, bytes_of(value)
 

@@ -15,6 +15,7 @@ import yaml
 from sprawl.config.text_files import EncodingError, decode_text
 from sprawl.operations.declared.state import DeclaredKind, DeclaringFiles, Settings
 from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl_protocol.text import InvalidFieldError, check_text
 
 T = TypeVar("T")
 _NOTHING: Final = yaml.ScalarNode("tag:yaml.org,2002:null", "")
@@ -62,6 +63,11 @@ def yaml_of(content: object) -> str:
     return str(yaml.dump(content, Dumper=_QuotingDumper, sort_keys=False, allow_unicode=True))
 
 
+def _joined_pairs(text: str) -> str:
+    """JSON is valid YAML, and escapes an emoji as a surrogate pair. PyYAML returns the two halves separately."""
+    return text.encode("utf-16", "surrogatepass").decode("utf-16", "surrogatepass")
+
+
 @dataclass(frozen=True, slots=True)
 class YamlValue:
     """Its methods raise `ClusterRefusedError` with the file and the line."""
@@ -106,7 +112,11 @@ class YamlValue:
     def text(self) -> str:
         if self.is_null or not isinstance(self.node, yaml.ScalarNode):
             raise self.error("a single value is expected here")
-        text = str(self.node.value)
+        text = _joined_pairs(str(self.node.value))
+        try:
+            check_text(text, "the text" if self.key is None else f"the value of {self.key.value}")
+        except InvalidFieldError as problem:
+            raise self.error(str(problem)) from None
         if not self.node.style and text.startswith(_CURLY_QUOTES):
             raise self.error(f'{text} has the quotes of a word processor: write " instead')
         return text

@@ -1,0 +1,58 @@
+"""The rule for text: valid Unicode, and at most 32,767 bytes in UTF-8.
+
+Requests that brokers forward and records that they store can hold no other text. Every entry point applies this rule:
+the parsers of Kafka's messages, the HTTP API, logins and `sprawl-admin`. The module imports nothing heavy, because the
+command line needs it at startup.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from sprawl_protocol.errors import ProtocolError
+
+MAX_TEXT_BYTES: Final = 2**15 - 1
+"""Longest string. Compact lengths could be larger, but Kafka rejects them too."""
+MAX_UNCHECKED_BYTES: Final = MAX_TEXT_BYTES // 3
+"""Up to this size, a string fits even if the three bytes of U+FFFD replace each of its bytes."""
+
+
+class InvalidFieldError(ValueError):
+    """A field has a value that cannot be stored or forwarded. The message names the field."""
+
+
+def is_unicode(text: str) -> bool:
+    """Returns False for text with a lone surrogate, which JSON escapes and undecodable arguments produce."""
+    if text.isascii():
+        return True
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return False
+    return True
+
+
+def check_text(text: str, field: str, max_bytes: int | None = MAX_TEXT_BYTES) -> None:
+    """Raises `InvalidFieldError`. The message does not quote the text, which may be a password."""
+    try:
+        size = len(text) if text.isascii() else len(text.encode())
+    except UnicodeEncodeError as error:
+        raise InvalidFieldError(
+            f"{field} is not valid Unicode: character {error.start + 1} is half a surrogate pair "
+            f"(U+{ord(text[error.start]):04X}); remove it, or send the whole character"
+        ) from None
+    if max_bytes is not None and size > max_bytes:
+        raise InvalidFieldError(f"{field} is too long: it has {size} bytes in UTF-8, and the limit is {max_bytes}")
+
+
+def decode_string(data: bytes | memoryview) -> str:
+    """Decodes a string of a message. Invalid UTF-8 becomes U+FFFD, as in Kafka, because some clients send Latin-1.
+
+    Raises `ProtocolError` if the replacements make the string too long to be encoded again.
+    """
+    text = str(data, "utf-8", "replace")
+    if len(data) > MAX_UNCHECKED_BYTES and (size := len(text.encode())) > MAX_TEXT_BYTES:
+        raise ProtocolError(
+            f"a string has {size} bytes after its invalid UTF-8 is replaced; {MAX_TEXT_BYTES} is the limit"
+        )
+    return text
