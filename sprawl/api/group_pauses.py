@@ -19,7 +19,7 @@ from sprawl.contract.pauses import (
     PauseStatus,
     ResumeQuery,
 )
-from sprawl.metadata.capabilities import Capability, require
+from sprawl.metadata.capabilities import Capability, brokers_without, require
 from sprawl.operations.errors import ClusterRefusedError, NoAnswerError
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError
@@ -60,6 +60,10 @@ class NodePauseOrders:
 
     async def pause(self, options: PauseOptions) -> PauseStatus:
         require(self._cluster.services.image(), Capability.GROUP_PAUSES)  # an older coordinator cannot tell the reason
+        if brokers_without(self._cluster.services.image(), Capability.START_OFFSETS):
+            status = await self.status()
+            if status.pause is None and status.uncommitted:  # a coordinator of 0.6.0 would accept the pause
+                require(self._cluster.services.image(), Capability.START_OFFSETS)
         return await self._ask(PAUSE_GROUP, PauseQuery(self._group, options))
 
     async def resume(self, move_id: str) -> PauseStatus:

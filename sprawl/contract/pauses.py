@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 from typing import Annotated, Final
+from uuid import UUID
 
 from msgspec import Struct
 
-from sprawl.contract.calls import NodeCall
-from sprawl.contract.diagnosis import some_names
+from sprawl.contract.calls import CONTROLLER, NodeCall
+from sprawl.contract.client_facts import LONGEST_NAME, ClientName
 from sprawl.contract.fields import INT32, INT64, OnlyPlan, Spec
 from sprawl.contract.groups import OneGroup, RebalanceMember
 
@@ -41,20 +42,12 @@ class PauseStatus(Struct):
     uncommitted: Annotated[
         dict[str, list[int]],
         "Subscribed partitions without a committed offset, by the topics that the user may see. "
-        "Consumers with `auto.offset.reset=latest` skip the records that arrive there during a pause.",
+        "After a pause, the group resumes there at the offset at which its member started.",
     ] = {}
 
     @property
     def stands_still(self) -> bool:
         return self.pause is not None and not self.holders and not self.open_offsets
-
-    @property
-    def risk_of_skips(self) -> str:
-        names = some_names([f"{topic}-{index}" for topic, indexes in self.uncommitted.items() for index in indexes])
-        return (
-            f"the group has committed no offset in {names}. "
-            "Consumers with auto.offset.reset=latest may skip the records that arrive there during the pause"
-        )
 
 
 class PauseOptions(Struct, omit_defaults=True):
@@ -86,8 +79,53 @@ class PausedMoveQuery(OneGroup):
     offsets: list[MovedOffset]
 
 
+class StartOffset(Struct, frozen=True, array_like=True):
+    """Where a resumed group starts in a partition without a commit. The order of its fields is stored."""
+
+    topic_id: UUID
+    partition: int
+    offset: int | None
+    """None if the log end is unknown. The leader then looks up `timestamp_ms`."""
+    timestamp_ms: int
+
+
+class ResettingClient(Struct, frozen=True):
+    """Identifies a consumer in OffsetFetch and ListOffsets requests. The names of its fields are stored."""
+
+    id: str
+    host: str
+    principal: str
+
+    @classmethod
+    def of(cls, client_id: str, host: str, principal: str) -> ResettingClient:
+        name = ClientName.of(client_id, host)
+        return cls(name.id, name.host, principal[:LONGEST_NAME])
+
+
+class LatestLimit(Struct, frozen=True):
+    """The highest offsets that a member of a resumed group gets for `latest`. The names of its fields are stored."""
+
+    group: str
+    client: ResettingClient
+    starts: list[StartOffset]
+
+
+class LatestLimitChanges(Struct, frozen=True):
+    added: dict[UUID, LatestLimit] = {}
+    remaining: dict[UUID, list[StartOffset]] = {}
+    """The starts that existing limits keep. A limit without any is removed."""
+
+
+class MetadataOffset(Struct, frozen=True):
+    offset: int
+
+
 PAUSE_STATUS: Final = NodeCall[OneGroup, PauseStatus]("pause status")
 PAUSE_GROUP: Final = NodeCall[PauseQuery, PauseStatus]("pause group", lane="pauses")
 RESUME_GROUP: Final = NodeCall[ResumeQuery, PauseStatus]("resume group", lane="pauses")
 MOVE_PAUSED: Final = NodeCall[PausedMoveQuery, PauseStatus]("move paused group", lane="pauses")
 RELOAD_SHARES: Final = NodeCall[OneGroup, None]("reload share partitions")
+CHANGE_LATEST_LIMITS: Final = NodeCall[LatestLimitChanges, MetadataOffset](
+    "change latest limits", answered_by=CONTROLLER, seconds=5.0, lane="latest limits"
+)
+AWAIT_METADATA: Final = NodeCall[MetadataOffset, None]("await metadata", lane="await metadata")

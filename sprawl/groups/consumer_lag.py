@@ -225,17 +225,6 @@ class ConsumerLag:
         offsets = await self._coordinator.offsets(group_id, stable=False)
         return [key async for key in in_turns(self._without_commit(group, offsets))]
 
-    async def ends_of_empty(self, keys: Collection[PartitionKey]) -> dict[TopicIdPartition, int]:
-        """Returns the ends of the partitions that have no records. Omits those whose leader did not answer."""
-        topics = self._cluster.image.topics
-        starts = await self._offsets(keys, EARLIEST)
-        ends = await self.ends(starts)
-        return {
-            (topics[name].id, index): end
-            for (name, index), end in ends.items()
-            if name in topics and end == starts[name, index]
-        }
-
     def _without_commit(self, group: GroupListing, offsets: GroupOffsets) -> Iterator[PartitionKey]:
         """Returns the partitions that the group reads or will read, but has committed nothing for.
 
@@ -275,7 +264,11 @@ class ConsumerLag:
         """Returns high watermarks. Omits partitions whose leader did not answer."""
         return await self._offsets(keys, LATEST)
 
-    async def _offsets(self, keys: Iterable[PartitionKey], at: int) -> dict[PartitionKey, int]:
+    async def stable_ends(self, keys: Iterable[PartitionKey]) -> dict[PartitionKey, int]:
+        """Returns last stable offsets. Omits partitions whose leader did not answer."""
+        return await self._offsets(keys, LATEST, stable=True)
+
+    async def _offsets(self, keys: Iterable[PartitionKey], at: int, *, stable: bool = False) -> dict[PartitionKey, int]:
         """Returns log start or end offsets. Omits partitions whose leader did not answer."""
         offsets: dict[PartitionKey, int] = {}
         elsewhere: dict[PartitionKey, Leader] = {}
@@ -284,11 +277,11 @@ class ConsumerLag:
             partition = self._find(topic, index)
             known = topics.get(topic)
             if partition is not None and partition.leading:
-                log_start = partition.log.log_start_offset
-                offsets[(topic, index)] = log_start if at == EARLIEST else partition.high_watermark
+                end = partition.last_stable_offset if stable else partition.high_watermark
+                offsets[(topic, index)] = partition.log.log_start_offset if at == EARLIEST else end
             elif known is not None and 0 <= index < len(known.partitions):
                 elsewhere[topic, index] = Leader(known.partitions[index].leader)
-        answers = await offsets_of(self._cluster, elsewhere, at, unless=(ApiError, ClientError))
+        answers = await offsets_of(self._cluster, elsewhere, at, committed=stable, unless=(ApiError, ClientError))
         offsets.update(
             (place, answer.offset) for place, answer in answers.items() if not answer.error_code and answer.offset >= 0
         )

@@ -6,13 +6,14 @@ Input: requests free of wire versions. Output: answers, or `ApiError` with the e
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Set
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from itertools import chain
 from typing import Final
 from uuid import UUID
 
 from sprawl.config.delays import PROGRESS_GROUP
+from sprawl.contract.pauses import ResettingClient
 from sprawl.coordinators.led_partitions import LedPartitions
 from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.consumer.group import ConsumerGroup
@@ -65,6 +66,8 @@ class GroupCoordinator:
         """Handlers note joins and leaves here, because only they know the connections."""
         self.before_first_member: Callable[[str], Awaitable[None]] | None = None
         """Is awaited before a group without members gets one. None in clusters without links."""
+        self.before_reset: Callable[[str, ResettingClient, Sequence[tuple[str, int]]], Awaitable[None]] | None = None
+        """Is awaited before an OffsetFetch response reports these partitions of a group as uncommitted."""
 
     async def _prepare(self, group_id: str) -> None:
         """Raises `ApiError`."""

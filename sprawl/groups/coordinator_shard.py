@@ -28,7 +28,7 @@ from sprawl.groups.history import GroupHistory, HistoryRecord
 from sprawl.groups.migration import ClassicSuccessor, GroupMigration
 from sprawl.groups.modern_group import ModernGroup
 from sprawl.groups.offsets import CommittedOffset, GroupOffsets, TopicNamePartition
-from sprawl.groups.pause_shell import GroupPauseShell
+from sprawl.groups.pause_shell import STARTS_PER_WRITE, GroupPauseShell
 from sprawl.groups.pauses import check_late_commit
 from sprawl.groups.records import GroupRecord, GroupsRecord, OffsetRecord, PauseRecord, encode
 from sprawl.groups.requests import (
@@ -55,7 +55,7 @@ from sprawl.groups.streams_shell import StreamsGroupShell
 from sprawl.groups.subscription import NO_PARTITIONS
 from sprawl.internal_topics.keyed_log import KeyedRecord, KeyValue, TransactionalProducer, TransactionEnd
 from sprawl.metadata.deleted_topics import find_kept
-from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl.runtime import Runtime
@@ -189,8 +189,7 @@ class GroupCoordinatorShard:
                     self.shares.restored(group)
                 case StreamsGroup():
                     self.streams.restored(group)
-        for group_id in self._shard.pauses:
-            self.pauses.follow(group_id)
+        self.pauses.loaded()
 
     def snapshot(self) -> Iterator[Sequence[KeyValue]]:
         return self._shard.snapshot()
@@ -395,6 +394,18 @@ class GroupCoordinatorShard:
                 offsets.put(start.topic, start.partition, start.committed)
         return offsets
 
+    def save_member_starts(self, group_id: str, ends: Mapping[TopicIdPartition, int]) -> None:
+        """Begins to write the log ends at which members start. No request waits for them. Raises `ApiError`."""
+
+        def build(batch: Mapping[TopicIdPartition, int], records: list[GroupsRecord]) -> list[KeyValue]:
+            records.extend(self.pauses.starts(group_id).member_starts(batch, self._now().wall_ms))
+            return [encode(record) for record in records]
+
+        remaining = iter(ends.items())
+        while batch := dict(islice(remaining, STARTS_PER_WRITE)):
+            records: list[GroupsRecord] = []
+            self._journal.put_built(partial(build, batch, records), partial(self._apply, records))
+
     async def start_added_partitions(self) -> None:
         """Writes the positions of all groups in partitions that were added lately. Raises `ApiError`."""
         async for group_id in in_turns(self._starts.groups(self._image(), self._now()), _STEP_GROUPS):
@@ -510,6 +521,7 @@ class GroupCoordinatorShard:
             expired = self._shard.expiry_of(group_id, now, retention_ms, _STEP_OFFSETS, self._image())
             if expired:
                 log.info("group %s: %d records expired", group_id, len(expired))
+            expired += self.pauses.starts(group_id).expiry(_STEP_OFFSETS)
             return expired + self._shard.expiry_of_seek(group_id, now, retention_ms, _STEP_OFFSETS)
 
         # The first and the last step find topics that were deleted while this partition was loading.

@@ -3,9 +3,7 @@
 This is the asyncio shell around `pauses.py`. Each group with a stored pause has one task, so a pause goes on when the
 request that began it is cancelled.
 
-Running members keep their position in a partition without a commit. Paused members forget it, and would skip the
-pause's records with `auto.offset.reset=latest`. So the group gets a position wherever each policy has the same one: in
-partitions that are empty when the pause begins, and in topics that are created during the pause.
+The task also holds the group's start offsets (`start_offsets.py`), and outlives the pause until it has released them.
 """
 
 from __future__ import annotations
@@ -13,27 +11,30 @@ from __future__ import annotations
 import asyncio
 import logging
 from asyncio.tasks import sleep
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from functools import partial
 from typing import Final
 from uuid import UUID
 
+from sprawl.contract.client_facts import LONGEST_NAME
 from sprawl.contract.fields import with_fields
 from sprawl.contract.pauses import GroupPause, PauseOptions, PauseStatus
-from sprawl.groups.offsets import CommittedOffset, TopicNamePartition
+from sprawl.groups.classic import ClassicGroup
 from sprawl.groups.pauses import has_resumed, holders, why_no_pause
-from sprawl.groups.records import GroupsRecord, OffsetRecord, PauseRecord, StoredPause
-from sprawl.groups.shard import AnyGroup, Shard, topics_of
-from sprawl.groups.state_records import put_or_delete
+from sprawl.groups.records import GroupsRecord, PauseRecord, StoredPause
+from sprawl.groups.saved_offsets import SaveReason
+from sprawl.groups.shard import AnyGroup, Shard
+from sprawl.groups.start_offsets import GroupStartOffsets, ResetTimers
 from sprawl.metadata.deleted_topics import is_live_or_kept
 from sprawl.metadata.image import MetadataImage, TopicIdPartition
 from sprawl.runtime import Clock
+from sprawl.runtime.turns import in_turns
 from sprawl_protocol.errors import ApiError, ErrorCode
 
 log: Final = logging.getLogger(__name__)
 
 _LOOK_SECONDS: Final = 1.0
-_POSITIONS_AT_ONCE: Final = 500
+STARTS_PER_WRITE: Final = 250
 
 
 class GroupPauseShell:
@@ -75,7 +76,7 @@ class GroupPauseShell:
 
     def is_created_in_pause(self, group_id: str, topic_id: UUID) -> bool:
         image = self._image_at_pause.get(group_id)
-        return image is not None and not is_live_or_kept(image, topic_id)
+        return image is not None and self._shard.is_paused(group_id) and not is_live_or_kept(image, topic_id)
 
     def _group(self, group_id: str) -> AnyGroup:
         group = self._shard.groups.get(group_id)
@@ -115,32 +116,6 @@ class GroupPauseShell:
 
         return await self._change(group_id, decide)
 
-    async def keep_positions(self, group_id: str, positions: Mapping[TopicIdPartition, int]) -> None:
-        """Stores the positions of partitions that still have no commit. Raises `ApiError`."""
-
-        def find(some: Iterable[TopicIdPartition]) -> Iterator[GroupsRecord]:
-            image, now_ms = self._image(), self._clock.agreed_ms()
-            if self.of(group_id) is None:
-                return
-            starts = {
-                at: CommittedOffset(positions[topic_id, index], -1, "", now_ms, topic_id=topic_id)
-                for topic_id, index in some
-                if (at := self._if_uncommitted(group_id, topic_id, index)) is not None
-            }
-            yield from self._shard.displaced_by(group_id, starts, image)
-            yield from (OffsetRecord(group_id, at.topic, at.partition, start) for at, start in starts.items())
-
-        partitions = list(positions)
-        for first in range(0, len(partitions), _POSITIONS_AT_ONCE):
-            await self._write(partial(find, partitions[first : first + _POSITIONS_AT_ONCE]))
-
-    def _if_uncommitted(self, group_id: str, topic_id: UUID, index: int) -> TopicNamePartition | None:
-        topic = self._image().topics_by_id.get(topic_id)
-        if topic is None or self._shard.offsets(group_id).get(topic.name, index, topic_id) is not None:
-            return None
-        at = TopicNamePartition(topic.name, index)
-        return None if at in self._shard.pending_offsets(group_id) else at
-
     def check_still(self, group_id: str) -> None:
         """Raises `ApiError` unless the group's offsets can be moved."""
         if not self.status(group_id).stands_still:
@@ -159,21 +134,71 @@ class GroupPauseShell:
         await self._write(find)
         return bool(records)
 
+    # Start offsets
+
+    def starts(self, group_id: str) -> GroupStartOffsets:
+        return GroupStartOffsets(self._shard, group_id, self._image())
+
+    def reading_clients(self, group_id: str) -> set[str]:
+        """Returns the client IDs of the members that may have partitions."""
+        group = self._shard.that_commits(group_id)
+        if group is None:
+            return set()
+        if self._shard.is_paused(group_id):
+            return {holder.client_id[:LONGEST_NAME] for holder in holders(group)}
+        members = group.members if isinstance(group, ClassicGroup) else group.members.values()
+        return {member.client_id[:LONGEST_NAME] for member in members}
+
+    async def hold_starts(self, group_id: str, partitions: Iterable[TopicIdPartition]) -> None:
+        """Has no effect unless the group is paused or resuming. Raises `ApiError`."""
+
+        def find(batch: list[TopicIdPartition]) -> Iterator[GroupsRecord]:
+            return self.starts(group_id).holds(batch, self._image_at_pause.get(group_id, self._image()))
+
+        if group_id in self._shard.pauses:
+            starts = self.starts(group_id)
+            unheld = {partition: None async for partition in in_turns(partitions) if starts.needs_hold(partition)}
+            await self._write_in_batches(find, list(unheld))
+
+    async def _release_starts(self, group_id: str, timers: ResetTimers) -> None:
+        starts, now = self.starts(group_id), self._clock.monotonic()
+        due = [
+            partition
+            async for partition in in_turns(starts.partitions(SaveReason.PAUSED_START))
+            if starts.is_obsolete(partition)
+            or timers.has_expired(partition, now, can_reset=starts.can_reset(partition))
+        ]
+        await self._write_in_batches(lambda batch: self.starts(group_id).releases(batch), due)
+
+    async def _write_in_batches(
+        self, find: Callable[[list[TopicIdPartition]], Iterable[GroupsRecord]], partitions: list[TopicIdPartition]
+    ) -> None:
+        for first in range(0, len(partitions), STARTS_PER_WRITE):
+            await self._write(partial(find, partitions[first : first + STARTS_PER_WRITE]))
+
     # Written records
 
     def apply(self, record: PauseRecord) -> None:
         was_paused = self._shard.is_paused(record.group_id)
         self._shard.apply_pause(record)
         if record.stored is None or record.stored.is_paused != was_paused:
-            self.follow(record.group_id)
+            self._follow(record.group_id)
 
-    def follow(self, group_id: str) -> None:
+    def loaded(self) -> None:
+        for group_id in dict.fromkeys([*self._shard.pauses, *self._shard.groups_with_saved(SaveReason.PAUSED_START)]):
+            self._follow(group_id)
+
+    def _follow(self, group_id: str) -> None:
         """Replaces the group's task, because its state has changed, or was loaded."""
         if task := self._tasks.pop(group_id, None):
             task.cancel()
-        put_or_delete(self._image_at_pause, group_id, self._image() if self._shard.is_paused(group_id) else None)
         if group_id in self._shard.pauses:
-            self._tasks[group_id] = asyncio.create_task(self._run(group_id), name=f"group {group_id}: pause")
+            self._image_at_pause.setdefault(group_id, self._image())
+            work = self._run(group_id)
+        else:
+            self._image_at_pause.pop(group_id, None)
+            work = self._run_after_pause(group_id)
+        self._tasks[group_id] = asyncio.create_task(work, name=f"group {group_id}: pause")
 
     async def _run(self, group_id: str) -> None:
         """Rebalances the group once, and writes the next state when that is due."""
@@ -184,23 +209,21 @@ class GroupPauseShell:
                 if not has_rebalanced and group_id in self._shard.groups:
                     await self._rebalance(group_id, reason)
                 has_rebalanced = True
-                await self.keep_positions(group_id, self._starts_of_new_topics(group_id))
+                await self.hold_starts(group_id, self.starts(group_id).partitions_to_hold())
                 await self._end_state_if_due(group_id)
             except ApiError as refusal:
                 log.warning("group %s: %s, but the group cannot follow yet; retrying: %s", group_id, reason, refusal)
             await sleep(_LOOK_SECONDS)
 
-    def _starts_of_new_topics(self, group_id: str) -> dict[TopicIdPartition, int]:
-        """Share groups have no commits: `share_shell.py` begins their new topics."""
-        group = self._shard.that_commits(group_id)
-        topics = map(self._image().topics.get, () if group is None else sorted(topics_of(group)))
-        return {
-            (topic.id, partition.index): 0
-            for topic in topics
-            if topic is not None and self.is_created_in_pause(group_id, topic.id)
-            for partition in topic.partitions
-            if self._if_uncommitted(group_id, topic.id, partition.index)
-        }
+    async def _run_after_pause(self, group_id: str) -> None:
+        timers = ResetTimers()
+        while self._shard.saved(group_id, SaveReason.PAUSED_START):
+            try:
+                await self._release_starts(group_id, timers)
+            except ApiError as error:
+                log.warning("group %s: start offsets not released, retrying: %s", group_id, error)
+            await sleep(_LOOK_SECONDS)
+        del self._tasks[group_id]
 
     async def _end_state_if_due(self, group_id: str) -> None:
         """A group without members stays resuming for the offsets' retention, so that a pause does not use that up."""

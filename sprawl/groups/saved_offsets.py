@@ -1,4 +1,4 @@
-"""Offsets that a group can get back: those before its last seek, and those of deleted topics that are kept.
+"""Offsets that a group can get back: those before its last seek, those of kept topics, and its members' start offsets.
 
 They are records of Sprawl's own kind in `__consumer_offsets`, which Kafka's tools and earlier versions skip. They name
 topics by id, because a deleted topic may come back under another name. No I/O.
@@ -14,7 +14,7 @@ from uuid import UUID
 from sprawl.groups.offsets import CommittedOffset
 
 NO_OFFSET: Final = -1
-"""Saved for a partition in which the group had no offset before its seek."""
+"""Saved for a partition in which the group had no offset before its seek, or whose start offset is unknown."""
 
 
 class SaveReason(IntEnum):
@@ -22,6 +22,9 @@ class SaveReason(IntEnum):
 
     SEEK = 0
     TOPIC_DELETED = 1
+    MEMBER_START = 2
+    PAUSED_START = 3
+    """`start_offsets.py` describes both kinds of starts."""
 
 
 @dataclass(frozen=True, slots=True)

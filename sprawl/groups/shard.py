@@ -199,6 +199,12 @@ class Shard:
     def saved(self, group_id: str, reason: SaveReason) -> dict[SavedPlace, CommittedOffset]:
         return {place: offset for place, offset in self._saved.get(group_id, {}).items() if place.reason is reason}
 
+    def saved_at(self, group_id: str, place: SavedPlace) -> CommittedOffset | None:
+        return self._saved.get(group_id, {}).get(place)
+
+    def groups_with_saved(self, reason: SaveReason) -> list[str]:
+        return [group_id for group_id, saved in self._saved.items() if any(place.reason is reason for place in saved)]
+
     def is_paused(self, group_id: str) -> bool:
         return group_id in self.pauses and self.pauses[group_id].is_paused
 

@@ -40,6 +40,8 @@ class StaticMembers:
         )
         self._rename(old_id, request.fresh_id)
         self._roster.update(member, request)
+        member.client_id = request.client_id
+        member.client_host = request.client_host
         member.is_new = False
         self._rebalance.expect_heartbeat(member, now)
         self.park_join(ticket, member)

@@ -7,9 +7,12 @@ from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from typing import Any, Final
 
+from sprawl.client.topic_client import LATEST
+from sprawl.contract.pauses import ResettingClient, StartOffset
 from sprawl.events.event_log import RECORDS_DELETED
 from sprawl.handlers.api import Access, AdministrativeAct, ApiHandlers, api
 from sprawl.handlers.served_by import PartitionLeaders, idempotent
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.metadata.settings import check_client_may_write
 from sprawl.partitions.leader_proof import LeaderProof, prove_all
 from sprawl.partitions.partition import Partition
@@ -57,11 +60,16 @@ def _trimmed(_: Any, answer: Any) -> Iterator[str]:
 
 class LogOffsetHandlers(ApiHandlers):
     def __init__(
-        self, router: Router, authorizer: Authorizer, note_trim: Callable[[Partition], Awaitable[None]] | None = None
+        self,
+        router: Router,
+        authorizer: Authorizer,
+        limits: LatestLimits,
+        note_trim: Callable[[Partition], Awaitable[None]] | None = None,
     ) -> None:
         """`note_trim` tells the cloud tier, if the node has one."""
         self._note_trim = note_trim
         self._router = router
+        self._limits = limits
         self._authorizer = authorizer
 
     @api(ApiKey.LIST_OFFSETS, served_by=PartitionLeaders(idempotent), access=Access.PER_ITEM)
@@ -84,6 +92,11 @@ class LogOffsetHandlers(ApiHandlers):
                     partition.replica.refuse_unless_leading()
                     proof = LeaderProof(partition.replica)
                     await _find_offset(partition, wanted, request.isolation_level, answer)
+                    if wanted.timestamp == LATEST and self._limits.notes():
+                        client = ResettingClient.of(context.client_id, context.client_host, str(context.principal))
+                        await _lower_to(
+                            self._limits.claim(client, (partition.topic_id, partition.index)), partition, answer
+                        )
                     if not proof.holds:
                         unproven[proof] = answer
                     partition.readers.listed(context.client_id, context.client_host, answer.offset)
@@ -216,6 +229,17 @@ async def _find_offset(
             answer_with(await partition.whole_log.offset_for_timestamp(timestamp))
         case timestamp:
             raise ApiError(ErrorCode.INVALID_REQUEST, f"timestamp {timestamp} is invalid")
+
+
+async def _lower_to(starts: list[StartOffset], partition: Partition, answer: ListOffsetsPartitionResponse) -> None:
+    """Lowers `latest` to the start offset of a resumed group, as far as retention has kept the records."""
+    for start in starts:
+        offset = start.offset
+        if offset is None and (record := await partition.whole_log.offset_for_timestamp(start.timestamp_ms)):
+            offset = record[0]
+        if offset is not None and offset < answer.offset:
+            answer.offset = max(offset, partition.log.log_start_offset)
+            answer.leader_epoch = partition.epoch_at(answer.offset)
 
 
 def _seam(partition: Partition, *, after: bool) -> int:

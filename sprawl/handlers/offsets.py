@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 from uuid import UUID
 
+from sprawl.contract.pauses import ResettingClient
 from sprawl.events.event_log import OFFSETS_DELETED, OFFSETS_MOVED
 from sprawl.groups.coordinator import GroupCoordinator
 from sprawl.groups.coordinator_shard import Committer, OffsetReader, Offsets
@@ -294,12 +295,29 @@ class OffsetHandlers(ApiHandlers):
                 if requested is None
                 else (self._fetch_topic(context, topic, offsets) for topic in requested)
             )
-            answer.topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
+            topics = [topic async for topic in in_turns(fetched, _TOPICS_AT_ONCE)]
+            await self._before_reset(context, group_id, topics)
+            answer.topics = topics
             if requested is not None and len(committed):
                 self._coordinator.activity.fetched_offsets(group_id, context.connection_id)
         except ApiError as refusal:
             answer.error_code = int(refusal.code)
         return answer
+
+    async def _before_reset(
+        self, context: RequestContext, group_id: str, topics: list[OffsetFetchResponseTopics]
+    ) -> None:
+        """Raises `ApiError`."""
+        uncommitted = [
+            (answers.name, partition.partition_index)
+            for answers in topics
+            for partition in answers.partitions
+            if partition.committed_offset == _NO_OFFSET and not partition.error_code
+        ]
+        before_reset = self._coordinator.before_reset
+        if uncommitted and before_reset is not None:
+            client = ResettingClient.of(context.client_id, context.client_host, str(context.principal))
+            await before_reset(group_id, client, uncommitted)
 
     def _fetch_topic(
         self, context: RequestContext, requested: OffsetFetchRequestTopics, offsets: _FetchableOffsets

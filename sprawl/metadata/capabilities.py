@@ -38,6 +38,7 @@ class Capability(Enum):
     SESSION_ENDS = "0.6.0", "sprawl.session.ends", 1, "keeps the connections of a revoked user"
     LOADING_REPORTS = "0.6.0", "sprawl.tier.pages", 1, "does not tell whether it still loads"
     CATALOG_PAGES = "0.6.0", "sprawl.tier.pages", 1, "would delete the segments that only a page lists"
+    START_OFFSETS = "0.7.0", "sprawl.start.offsets", 1, "would let a paused group skip records where it has no commit"
 
     def __init__(self, release: str, feature: str, level: int, older_behaviour: str) -> None:
         self.release = release

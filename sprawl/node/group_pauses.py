@@ -32,6 +32,7 @@ from sprawl.groups.share.group import ShareGroup
 from sprawl.metadata.capabilities import Capability, require
 from sprawl.node.feature import NodeParts
 from sprawl.node.metadata_feature import MetadataFeature
+from sprawl.node.pause_starts import PauseStarts
 from sprawl.runtime.durations import duration_text
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import Operation, Requester, check_access, group, may_see_topic, topic
@@ -47,6 +48,7 @@ class GroupPauseCalls:
         metadata: MetadataFeature,
         groups: LedPartitions[GroupCoordinatorShard],
         lag: ConsumerLag,
+        starts: PauseStarts,
         reload_shares: Callable[[str], None],
     ) -> None:
         self.changed: Final = asyncio.Event()
@@ -55,6 +57,7 @@ class GroupPauseCalls:
         self._metadata = metadata
         self._groups = groups
         self._lag = lag
+        self._starts = starts
         self._reload_shares = reload_shares
 
     def serve(self) -> None:
@@ -90,12 +93,14 @@ class GroupPauseCalls:
         self._check(requester, query, Operation.ALTER_CONFIGS)
         require(self._node.image(), Capability.GROUP_PAUSES)
         pauses, options = self._groups.shard_of(query.group).pauses, query.options
-        positions = {} if options.plan else await self._lag.ends_of_empty(await self._lag.uncommitted(query.group))
+        if pauses.of(query.group) is None and (uncommitted := await self._lag.uncommitted(query.group)):
+            require(self._node.image(), Capability.START_OFFSETS)
+            if not options.plan:
+                await self._starts.before_pause(query.group, uncommitted)
         if await pauses.pause(query.group, str(requester.principal), options):
             self.changed.set()
             length = "until a resume" if options.seconds is None else f"for up to {duration_text(options.seconds)}"
             self._note("group-paused", requester, query, f"paused it {length}: {options.reason or 'no reason given'}")
-        await pauses.keep_positions(query.group, positions)
         return pauses.status(query.group)
 
     async def _resume(self, requester: Requester, query: ResumeQuery) -> PauseStatus:

@@ -37,6 +37,7 @@ from sprawl.internal_topics.keyed_log import KeyedLog
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.node.group_pauses import GroupPauseCalls
 from sprawl.node.metadata_feature import MetadataFeature
+from sprawl.node.pause_starts import PauseStarts
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.shares_feature import SharesFeature
 from sprawl.node.transactions_feature import TransactionsFeature
@@ -91,8 +92,10 @@ class GroupsFeature(NodeFeature):
         metadata.calls.serve(REBALANCES, self._rebalances)
         metadata.calls.serve(REBALANCE_NOW, self._rebalance)
         metadata.calls.serve(BEFORE_SEEK, self._before_seek)
+        self._starts = PauseStarts(node, metadata, self.service.topic.led, self.consumer_lag)
+        self.service.coordinator.before_reset = self._starts.before_reset
         self.pauses = GroupPauseCalls(
-            node, metadata, self.service.topic.led, self.consumer_lag, shares.partitions.reload
+            node, metadata, self.service.topic.led, self.consumer_lag, self._starts, shares.partitions.reload
         )
         self.pauses.serve()
 
@@ -155,5 +158,6 @@ class GroupsFeature(NodeFeature):
     def tasks(self) -> Mapping[str, Coroutine[Any, Any, None]]:
         return {
             "positions in added partitions": self.service.start_added_partitions(),
+            "start offsets of resumed groups": self._starts.remove_unused_limits(),
             "retention that waits for groups": self._let_retention_wait(),
         }

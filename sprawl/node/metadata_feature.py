@@ -28,6 +28,7 @@ from sprawl.healing.healing import RingPlacement
 from sprawl.internal_topics.common_topic import TopicDependencies
 from sprawl.metadata.addresses import host_label
 from sprawl.metadata.image import TopicIdPartition
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.node.feature import NodeFeature, NodeParts
 from sprawl.quotas.client_quotas import ClientQuotas, MutationQuota
 from sprawl.reporting.client_journal import ClientJournal
@@ -60,6 +61,7 @@ class MetadataFeature(NodeFeature):
             node.image, any_node_listeners=config.any_node_listeners, advertised=_advertised(config)
         )
         self.leader_hints = LeaderHints(node.image, self.endpoints)
+        self.latest_limits = LatestLimits(node.image)
         self.topic_dependencies = TopicDependencies(
             quorum, self.any_controller, node.peers, node.serve_here, runtime.clock
         )

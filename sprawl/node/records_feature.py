@@ -245,7 +245,7 @@ class RecordsFeature(NodeFeature):
         return (
             self._fetch,
             LogDirHandlers(node.logs, image, runtime.files, access),
-            LogOffsetHandlers(self.router, access, self._note_trim),
+            LogOffsetHandlers(self.router, access, self._metadata.latest_limits, self._note_trim),
             self._produce,
         )
 

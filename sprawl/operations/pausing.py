@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from asyncio.tasks import sleep
 from collections.abc import Awaitable, Callable, Mapping
-from datetime import UTC, datetime
 from functools import partial
 from typing import Final, Protocol, TypeVar
 from urllib.parse import quote
@@ -158,17 +157,3 @@ def must_stand_still(status: PauseStatus, outcome: str) -> None:
     if status.open_offsets:
         message = f"{outcome}: an open transaction still has offsets of the group. `sprawl-admin txn list` names it"
         raise ClusterRefusedError(message, UNHEALTHY, code=ErrorCode.NON_EMPTY_GROUP)
-
-
-def warning_of_skips(status: PauseStatus) -> str | None:
-    """Names the partitions whose position the pause could not keep, with the command that keeps their records."""
-    if status.pause is None or not status.uncommitted:
-        return None
-    since = datetime.fromtimestamp(status.pause.since // 1000, UTC).isoformat()
-    words = ["sprawl-admin", "group", "seek", status.group, "--to-datetime", since, "--live", "--yes"]
-    for topic, indexes in status.uncommitted.items():
-        words += ["--topic", f"{topic}:{','.join(map(str, indexes))}"]
-    return (
-        f"{status.risk_of_skips}. With earliest, do nothing, because a seek would skip the older records. "
-        f"With latest, run before the resume: {shlex.join(words)}"
-    )

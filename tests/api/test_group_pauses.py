@@ -1,13 +1,9 @@
 """Pauses over HTTP: rights, older nodes, a member that hangs, and workers over HTTP."""
 
-import pytest
-
-from sprawl.contract.pauses import GroupPause, PauseStatus
 from sprawl.metadata import capabilities
-from sprawl.operations.pausing import warning_of_skips
 from tests.api.asked import RESTRICTED, asked
 from tests.api.test_queues import LONG_MS, acknowledge, produce, queue, receive
-from tests.api.test_verdicts import ClassicMember, ConsumerMember, StreamsMember, behind, deny
+from tests.api.test_verdicts import ConsumerMember, StreamsMember, behind, deny
 from tools.harness.waiting import eventually
 
 PAUSE = "/v1/groups/billing/pause"
@@ -91,42 +87,10 @@ async def test_the_verdict_follows_a_pause_and_a_resume_without_the_next_look(tm
             await api.world.watch.stop()
 
 
-async def offsets(api):
-    stored = await api.world.built[0].groups.service.coordinator.offsets("billing", stable=True)
-    return {(at.topic, at.partition): commit.offset for at, commit in stored}
-
-
-@pytest.mark.parametrize("kind", [ClassicMember, ConsumerMember])
-async def test_a_pause_keeps_the_position_in_an_empty_partition_and_names_the_others(tmp_path, kind):
-    async with asked(tmp_path, group_initial_rebalance_delay_ms="0") as api:
-        assert (await api.ask("POST", "/v1/topics", {"name": "orders", "partitions": 3}))[0] == 201
-        for partition in (0, 1):
-            await produce(api, "ab", partition=partition)
-        await api.world.coordinated("billing")
-        await api.world.commit("billing", "orders", 1)
-        await kind(api).join()
-        assert (await api.ask("POST", PAUSE, {"plan": True}))[1]["uncommitted"] == {"orders": [1, 2]}
-        assert await offsets(api) == {("orders", 0): 1}
-        assert (await api.ask("POST", PAUSE, {}))[1]["uncommitted"] == {"orders": [1]}
-        assert await offsets(api) == {("orders", 0): 1, ("orders", 2): 0}
-
-
 async def create_again(api):
     assert (await api.ask("DELETE", "/v1/topics/orders"))[0] < 300
     assert (await api.ask("POST", "/v1/topics", {"name": "orders", "partitions": 1}))[0] == 201
     await produce(api, "b")
-
-
-async def test_a_group_begins_a_topic_at_its_start_that_was_created_in_the_pause(tmp_path):
-    async def begins_at_the_start():
-        return await offsets(api) == {("orders", 0): 0}
-
-    async with asked(tmp_path) as api:
-        await behind(api, 2)
-        await ConsumerMember(api).join()
-        assert (await api.ask("POST", PAUSE, {}))[0] == 200
-        await create_again(api)
-        await eventually(begins_at_the_start, 60)
 
 
 async def test_a_share_group_gets_the_records_of_a_topic_that_was_created_in_the_pause(tmp_path):
@@ -144,10 +108,3 @@ async def test_a_share_group_gets_the_records_of_a_topic_that_was_created_in_the
         await eventually(has_a_state, 60)
         assert (await api.ask("DELETE", path))[0] == 200
         assert list(await receive(api, wait_ms=LONG_MS)) == ["b0"]
-
-
-def test_wording_of_the_command_that_keeps_the_records_of_a_pause():
-    status = PauseStatus("a b", GroupPause("User:ada", "", 86_400_999, None), 3, [], 0, {"orders": [1, 2]})
-    command = "group seek 'a b' --to-datetime 1970-01-02T00:00:00+00:00 --live --yes --topic orders:1,2"
-    assert warning_of_skips(status).endswith(command)
-    assert "With earliest, do nothing" in warning_of_skips(status)

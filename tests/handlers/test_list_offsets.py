@@ -9,6 +9,8 @@ from typing import Any, cast
 import pytest
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.partitions.partition import Partition
 from sprawl.security.access import AllowAll
 from sprawl_protocol.errors import ErrorCode
@@ -29,7 +31,7 @@ class Routing:
 
 
 async def told(led: Partition, timestamp: int, version: int = 9) -> tuple[ErrorCode, int]:
-    handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll())
+    handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
     wanted = ListOffsetsPartition(partition_index=0, timestamp=timestamp)
     request = ListOffsetsRequest(topics=[ListOffsetsTopic(name="orders", partitions=[wanted])])
     answer = (await ask(handlers.list_offsets, request, version)).topics[0].partitions[0]
@@ -63,7 +65,7 @@ async def test_a_new_leader_tells_the_place_of_what_it_knows_to_be_committed(tmp
 
 async def test_other_tasks_run_while_the_offsets_of_many_partitions_are_found(tmp_path: Path) -> None:
     async with partition(tmp_path, (1,), (1,)) as led:
-        handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll())
+        handlers = LogOffsetHandlers(cast(Any, Routing(led)), AllowAll(), LatestLimits(lambda: MetadataImage("")))
         topics = [
             ListOffsetsTopic(name=f"topic-{number}", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])
             for number in range(1000)

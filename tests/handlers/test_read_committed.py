@@ -9,6 +9,8 @@ from typing import Any, cast
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.handlers.producers import ProducerHandlers
+from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.partitions.fetch_sessions import FetchSessions
 from sprawl.partitions.partition import Partition
 from sprawl.runtime.real import RealRuntime
@@ -98,7 +100,7 @@ async def test_the_latest_offset_is_the_last_stable_one(tmp_path: Path) -> None:
         send(led)
         await begin(led)
         await send(led).wait()
-        handlers = LogOffsetHandlers(cast(Any, Router([led])), AllowAll())
+        handlers = LogOffsetHandlers(cast(Any, Router([led])), AllowAll(), LatestLimits(lambda: MetadataImage("")))
 
         async def latest(isolation: int) -> int:
             topic = ListOffsetsTopic(name="orders", partitions=[ListOffsetsPartition(partition_index=0, timestamp=-1)])

@@ -14,6 +14,7 @@ import pytest
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.metadata.image import MetadataImage, PartitionImage, TopicImage
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.partitions.manager import PartitionManager
 from sprawl.routing.router import Router
 from sprawl.security.access import ANONYMOUS, AllowAll
@@ -51,7 +52,7 @@ class Node:
         self.image = EMPTY
         router = Router(1, partitions, lambda: self.image, may_lag=lambda: True)
         self._producing = unguarded.produce_handlers(router, AllowAll(), lambda: NOW)
-        self._offsets = LogOffsetHandlers(router, AllowAll())
+        self._offsets = LogOffsetHandlers(router, AllowAll(), LatestLimits(lambda: MetadataImage("")))
 
     def learn_of_topic(self) -> None:
         self.image = CREATED

@@ -12,7 +12,8 @@ from uuid import UUID
 
 from sprawl.handlers.log_offsets import LogOffsetHandlers
 from sprawl.internal_topics.common_topic import TopicDependencies
-from sprawl.metadata.image import TIER_TOPIC, TopicImage
+from sprawl.metadata.image import TIER_TOPIC, MetadataImage, TopicImage
+from sprawl.metadata.latest_limits import LatestLimits
 from sprawl.security.access import AllowAll
 from sprawl.tiers.catalogs import Catalogs
 from sprawl.tiers.topic import TierTopic
@@ -45,7 +46,11 @@ async def test_topic_is_not_read_to_its_end_before_new_leader_knows_high_waterma
         led.append(memoryview(batch), read_header(batch), all_replicas=True)
         await led.replica.until_durable()
         led.lead(image(5, (1, 2), (1, 2)))
-        offsets = LogOffsetHandlers(cast(Any, SimpleNamespace(find_once_open=AsyncMock(return_value=led))), AllowAll())
+        offsets = LogOffsetHandlers(
+            cast(Any, SimpleNamespace(find_once_open=AsyncMock(return_value=led))),
+            AllowAll(),
+            LatestLimits(lambda: MetadataImage("")),
+        )
 
         async def serve(request: Any) -> Any:
             if not isinstance(request, FetchRequest):

@@ -47,7 +47,6 @@ from sprawl.operations.pausing import (
     RELEASE_SECONDS,
     GroupControl,
     must_stand_still,
-    warning_of_skips,
 )
 from sprawl.operations.seeking import Aim, forget_topics, seek_to, undo_seek
 from sprawl.operations.skipping import MOST_SKIPPED, STOP_FIRST, skip_records
@@ -256,8 +255,6 @@ class Commands:
         if not status.members:
             members = "it has no members now; consumers that call assign() are not paused"
         click.echo(visible(f"{group} is {status.pause}; {members}"))
-        if warning := warning_of_skips(status):
-            click.echo(f"warning: {visible(warning)}", err=True)
 
     def resume(self, where: NodeTarget, group: Group) -> None:
         """Give the members of a paused group their partitions again.

@@ -450,8 +450,6 @@ def _pause_changes(group_of: Callable[[Row], str]) -> Sequence[Change]:
 
         words = ["group", "pause", group, "--for", length, *(["--reason", options.reason] if options.reason else [])]
         lines = [f"members that commit, and give up their partitions: {status.members}"]
-        if status.uncommitted:
-            lines.append(status.risk_of_skips)
         return Plan(f"Pause group {group}?", lines, shlex.join(words), carry_out, f"group {group} is paused")
 
     async def resume(access: ClusterAccess, row: Row, _: str) -> Plan:

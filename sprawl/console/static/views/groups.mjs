@@ -313,13 +313,11 @@ function Pause({ group, close, changed }) {
   <//>`;
 }
 
-function Paused({ status: { pause, holders, uncommitted = {} } }) {
-  const unkept = Object.entries(uncommitted).map(([topic, indexes]) => `${topic}:${indexes.join(",")}`).join(" ");
+function Paused({ status: { pause, holders } }) {
   const clients = holders.map((member) => `${member.client_id}@${member.host.replace(/^\//, "")}`).join(", ");
   return html`<p role="status">
     <${Badge} tone="warn">paused<//> by ${visible(pause.user)} until ${pause.until ? time(pause.until) : "a resume"}${pause.reason && ` (${visible(pause.reason)})`}.${" "}
     ${holders.length ? `Still with partitions: ${visible(clients)}.` : "No member has partitions."}
-    ${unkept && ` Without a committed offset: ${visible(unkept)}. Consumers with auto.offset.reset=latest skip new records there, unless you reset these offsets to the time of the pause. With earliest, do nothing, because a reset would skip the older records.`}
   </p>`;
 }
 
