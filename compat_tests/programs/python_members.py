@@ -70,7 +70,8 @@ PYTHON = {
 def kafka_python(number):
     from kafka import KafkaConsumer
 
-    for message in KafkaConsumer(NAME, **PYTHON):
+    settings = dict(setting.replace(".", "_").split("=") for setting in SETTINGS)
+    for message in KafkaConsumer(NAME, **PYTHON | settings):
         handle(message.partition, message.offset)
 
 

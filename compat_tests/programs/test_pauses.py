@@ -84,21 +84,26 @@ CLIENTS = {
 class Application:
     """A group and its topic, which have the same name."""
 
-    def __init__(self, bootstrap, name, directory, noun="group"):
+    def __init__(self, bootstrap, name, directory, noun="group", partitions=PARTITIONS):
         self.bootstrap = bootstrap
         self.name = name
         self.noun = noun
-        self.ends = dict.fromkeys(PARTITIONS, 0)
-        self._output = directory / "members.out"
+        self.ends = dict.fromkeys(partitions, 0)
+        self._output = directory / f"{name}.out"
 
     @contextmanager
     def members(self, command):
+        with self.started(command):
+            self.until_shared()
+            yield
+
+    @contextmanager
+    def started(self, command):
         with (
             self._output.open("ab") as output,
             subprocess.Popen(command(self.bootstrap, self.name), stdout=output, stderr=output) as process,
         ):
             try:
-                self.until_shared()
                 yield
                 assert process.poll() is None
             finally:
@@ -137,11 +142,12 @@ class Application:
         return self.admin("describe", "--members", "-ojson", may_miss=True)
 
     def until_shared(self):
-        until("three readers", lambda: [len(row["partitions"]) for row in self.member_rows()] == [1] * 3, 120, 0.3)
+        shares = [len(self.ends) // 3] * 3
+        until("three readers", lambda: [len(row["partitions"]) for row in self.member_rows()] == shares, 120, 0.3)
 
     def read(self):
         lines = re.findall(r"^(\d) (\d+)\n", self._output.read_text(), re.MULTILINE)
-        return {index: [int(offset) for partition, offset in lines if int(partition) == index] for index in PARTITIONS}
+        return {index: [int(offset) for partition, offset in lines if int(partition) == index] for index in self.ends}
 
     def log(self):
         return [line for line in self._output.read_text().splitlines() if not re.fullmatch(r"\d \d+", line)]

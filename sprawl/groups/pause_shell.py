@@ -35,6 +35,8 @@ log: Final = logging.getLogger(__name__)
 
 _LOOK_SECONDS: Final = 1.0
 STARTS_PER_WRITE: Final = 250
+_MAX_GROUP_ID_LENGTH: Final = 2000
+"""The ID must fit into a note of `metadata/latest_limits.py`, as JSON."""
 
 
 class GroupPauseShell:
@@ -90,6 +92,9 @@ class GroupPauseShell:
         """Returns True if the pause has changed. Raises `ApiError`."""
 
         def decide(stored: StoredPause | None) -> StoredPause | None:
+            if len(group_id) > _MAX_GROUP_ID_LENGTH:
+                message = f"a group ID over {_MAX_GROUP_ID_LENGTH} characters cannot be paused: stop the consumers"
+                raise ApiError(ErrorCode.INVALID_REQUEST, message)
             if reason := why_no_pause(self._group(group_id)):
                 raise ApiError(ErrorCode.INVALID_REQUEST, f"group {group_id} cannot be paused: {reason}")
             if stored is not None and stored.is_paused and options.move_id:

@@ -11,7 +11,7 @@ record stays while the group resumes: a new coordinator then repeats the rebalan
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Any, Final
+from typing import Any
 
 from sprawl.contract.groups import RebalanceMember
 from sprawl.groups.classic import ClassicGroup
@@ -28,9 +28,6 @@ from sprawl.groups.streams.group import StreamsGroup
 from sprawl.groups.subscription import STREAMS_ASSIGNOR, assigned_partitions, read_subscription
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 
-_MAX_GROUP_ID_LENGTH: Final = 2000
-"""The ID must fit into a note of `metadata/latest_limits.py`, as JSON."""
-
 
 def is_streams(group: AnyGroup) -> bool:
     return isinstance(group, StreamsGroup) or (
@@ -40,8 +37,6 @@ def is_streams(group: AnyGroup) -> bool:
 
 def why_no_pause(group: AnyGroup) -> str | None:
     """Returns the reason why empty assignments would not stop the group's consumers, or would harm them."""
-    if len(group.group_id) > _MAX_GROUP_ID_LENGTH:
-        return f"its ID has more than {_MAX_GROUP_ID_LENGTH} characters: stop its consumers instead"
     if is_streams(group):
         return "it belongs to Kafka Streams, which assigns tasks with their state: stop the application instead"
     if not isinstance(group, ClassicGroup) or group.is_consumer_group:

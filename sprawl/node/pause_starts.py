@@ -136,6 +136,7 @@ class PauseStarts:
         """Returns a metadata offset from which the limit is in force. Raises `ApiError`, `ClientError`."""
         missing = dict.fromkeys(limit.starts)
         metadata_offset = -1
+        self._forget_removed()
         for earlier in self._published.values():
             if earlier.shard is shard and (earlier.limit.group, earlier.limit.client) == (limit.group, limit.client):
                 metadata_offset = max(metadata_offset, earlier.metadata_offset)
@@ -154,6 +155,13 @@ class PauseStarts:
         self._published.update({key: _PublishedLimit(shard, note, committed.offset) for key, note in notes.items()})
         return committed.offset
 
+    def _forget_removed(self) -> None:
+        notes = self._metadata.latest_limits.notes()
+        applied = self._node.image().offset
+        self._published = {
+            key: own for key, own in self._published.items() if key in notes or own.metadata_offset > applied
+        }
+
     async def _confirm(self, starts: Sequence[StartOffset], metadata_offset: int) -> None:
         """Waits for the current leaders. Later ones read the limit before their own election. Raises `ApiError`."""
         topics = (await self._node.quorum.until(lambda image: image.offset >= metadata_offset)).topics_by_id
@@ -168,12 +176,9 @@ class PauseStarts:
         while True:
             await self._node.quorum.until(lambda image: bool(all_notes(image).get(LATEST_LIMITS.name)))
             await sleep(_CLEANUP_SECONDS)
-            notes, applied = self._metadata.latest_limits.notes(), self._node.image().offset
-            self._published = {
-                key: own for key, own in self._published.items() if key in notes or own.metadata_offset > applied
-            }
+            self._forget_removed()
             remaining: dict[UUID, list[StartOffset]] = {}
-            async for key, limit in in_turns(notes.items(), 1):
+            async for key, limit in in_turns(self._metadata.latest_limits.notes().items(), 1):
                 if (starts := self._needed_starts(limit)) != limit.starts:
                     self._published.pop(key, None)
                     remaining[key] = starts

@@ -72,8 +72,9 @@ class NamesWithLogin(list[str]):
 class ClientLinks:
     """One client connection per node, made again when it breaks."""
 
-    def __init__(self, runtime: SimulatedRuntime, names: list[str]) -> None:
+    def __init__(self, runtime: SimulatedRuntime, names: list[str], client_id: str = "sprawl") -> None:
         """`names` may grow."""
+        self._client_id = client_id
         self._runtime = runtime
         self._names = names
         self._clients: dict[str, KafkaClient] = {}
@@ -82,7 +83,7 @@ class ClientLinks:
         """Raises `ClientError`."""
         client = self._clients.get(name)
         if client is None or not client.connected:
-            client = KafkaClient(self._runtime, timeout=CLIENT_TIMEOUT)
+            client = KafkaClient(self._runtime, client_id=self._client_id, timeout=CLIENT_TIMEOUT)
             log_in = None
             if isinstance(self._names, NamesWithLogin):
                 log_in = partial(prove, client, self._names.login, self._runtime.token_bytes(24))

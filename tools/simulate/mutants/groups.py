@@ -32,6 +32,14 @@ MUTANTS: Final = (
         story="pauses",
     ),
     Mutant(
+        "resumed-group-skips-to-latest",
+        "sprawl.groups.start_offsets:GroupStartOffsets.needs_hold",
+        "self._group is not None",
+        "False",
+        world={"workloads": ()},
+        story="pauses",
+    ),
+    Mutant(
         "abandoned-pause-never-ends",
         "sprawl.groups.pause_shell:GroupPauseShell._end_state_if_due",
         "now_ms >= stored.pause.until",

@@ -1,6 +1,7 @@
 """An operator pauses, moves and resumes a group whose members come and go, and send late commits.
 
-Each move goes to the next million. So an offset tells whether a late commit has overwritten a move.
+Each move goes to the next million. So an offset tells whether a late commit has overwritten a move. The members also
+subscribe to `ORDERS`, where they never commit, and must not skip the records of a pause.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from abc import ABC, abstractmethod
 from contextlib import suppress
 from typing import Final, TypeVar
 
+from sprawl.client.topic_client import LATEST
 from sprawl.contract.calls import NodeCall
 from sprawl.contract.groups import OneGroup
 from sprawl.contract.pauses import (
@@ -26,8 +28,10 @@ from sprawl.contract.pauses import (
     ResumeQuery,
 )
 from sprawl.groups.records import TOPIC as GROUPS_TOPIC
+from sprawl.groups.start_offsets import RESET_SECONDS
 from sprawl.groups.subscription import assigned_partitions
 from sprawl.operations.seeking import commit_request
+from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 from sprawl_protocol.messages import (
     ConsumerGroupHeartbeatRequest,
@@ -39,6 +43,10 @@ from sprawl_protocol.messages import (
     JoinGroupRequest,
     JoinGroupRequestProtocol,
     JoinGroupResponse,
+    ListOffsetsPartition,
+    ListOffsetsRequest,
+    ListOffsetsResponse,
+    ListOffsetsTopic,
     OffsetCommitResponse,
     OffsetFetchRequest,
     OffsetFetchRequestGroup,
@@ -51,7 +59,9 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.messages.parts import TopicPartition
 from tools.harness.waiting import eventually
+from tools.simulate.clients import ClientLinks
 from tools.simulate.group_link import GroupLink, error_of
+from tools.simulate.operators.applications import ORDERS
 from tools.simulate.operators.world import NOTES, OperatorStory, OperatorWorld
 from tools.simulated_runtime import NodeDownError
 
@@ -60,7 +70,7 @@ _GROUP: Final = "paused"
 _MOVE: Final = 1_000_000
 _PATIENCE_SECONDS: Final = 150.0
 _SESSION_MS: Final = 6000
-_SUBSCRIPTION: Final = bytes(2) + ConsumerProtocolSubscription(topics=[NOTES]).encode(0)
+_SUBSCRIPTION: Final = bytes(2) + ConsumerProtocolSubscription(topics=[NOTES, ORDERS]).encode(0)
 _ASSIGNMENT: Final = bytes(2) + ConsumerProtocolAssignment(
     assigned_partitions=[TopicPartition(topic=NOTES, partitions=[0])]
 ).encode(0)
@@ -71,6 +81,9 @@ class PauseStory(OperatorWorld):
     stands_still = False
     moves = 0
     reads = 0
+    end_in_pause: int | None = None
+    """The log end of `ORDERS` when the group last stood still."""
+    resumed_at = 0.0
 
     def draw(self, rng: random.Random) -> OperatorStory:
         self._protocols = self.choices.option("protocols", rng.choices(["classic", "consumer"], k=3))
@@ -96,12 +109,15 @@ class PauseStory(OperatorWorld):
         await self._order(PAUSE_GROUP, PauseQuery(_GROUP, PauseOptions()))
         await eventually(stands_still, _PATIENCE_SECONDS)
         self.stands_still = True
+        links = self.stage.links()
+        self.end_in_pause = (await eventually(lambda: _latest_of_orders(links), _PATIENCE_SECONDS))[0]
         await self._order(MOVE_PAUSED, PausedMoveQuery(_GROUP, [MovedOffset(NOTES, 0, (self.moves + 1) * _MOVE)]))
         self.moves += 1
         if self.happens("failover in a pause", 0.3):
             await self._restart_coordinator()
         await asyncio.sleep(self.rng.uniform(0, 12))
         self.stands_still = False
+        self.resumed_at = self.simulation.now
         await self._order(RESUME_GROUP, ResumeQuery(_GROUP, ""))
         await self._until_reading()
         self.done["live move"] += 1
@@ -142,12 +158,25 @@ class PauseStory(OperatorWorld):
         return await eventually(ask, _PATIENCE_SECONDS)
 
 
+async def _latest_of_orders(links: ClientLinks) -> tuple[int] | None:
+    """Returns None after an error."""
+    topic = ListOffsetsTopic(name=ORDERS, partitions=[ListOffsetsPartition(partition_index=0, timestamp=LATEST)])
+    with suppress(ClientError, OSError):
+        if leader := (await links.leaders(ORDERS)).get(0):
+            client = await links.to(leader)
+            answer = await client.request(ListOffsetsRequest(replica_id=-1, topics=[topic]), expect=ListOffsetsResponse)
+            row = answer.topics[0].partitions[0]
+            return None if row.error_code else (row.offset,)
+    return None
+
+
 class _CarelessMember(ABC):
     """Reads one record after each heartbeat. Keeps sending the commit that it made in the last pause."""
 
     def __init__(self, world: PauseStory) -> None:
         self._world = world
-        self._coordinator = GroupLink(world.stage.links(), _GROUP)
+        self._links = ClientLinks(world.stage.runtime, world.stage.names, f"member-{world.rng.getrandbits(32)}")
+        self._coordinator = GroupLink(self._links, _GROUP)
         self._id = ""
         self._epoch = 0
         self._owns = False
@@ -172,17 +201,24 @@ class _CarelessMember(ABC):
     async def _read(self) -> None:
         world = self._world
         moves, stood_still = world.moves, world.stands_still
+        end_in_pause = world.end_in_pause
+        start = None
         if self._position is None:
-            wanted = [OffsetFetchRequestTopics(name=NOTES, partition_indexes=[0])]
+            wanted = [OffsetFetchRequestTopics(name=name, partition_indexes=[0]) for name in (NOTES, ORDERS)]
             request = OffsetFetchRequest(groups=[OffsetFetchRequestGroup(group_id=_GROUP, topics=wanted)])
             answer = await self._coordinator.ask(request, OffsetFetchResponse, 8)
             if answer is None or error_of(answer):
                 return
             self._position = answer.groups[0].topics[0].partitions[0].committed_offset
+            start = await _latest_of_orders(self._links)
         self._position += 1
         if await self._commit(self._id, self._epoch, self._position):
             assert not (stood_still and world.stands_still), f"{self._id} reads in a pause"
             assert self._position >= moves * _MOVE, f"{self._id} reads offset {self._position} after move {moves}"
+            if start and end_in_pause is not None and world.simulation.now < world.resumed_at + RESET_SECONDS:
+                # A lookup by time passes over the one record that may have been in flight when the pause began.
+                assert start[0] <= end_in_pause + 1, f"{self._id} skips from offset {end_in_pause} to {start[0]}"
+                world.done["reset after a pause"] += 1
             world.reads += 1
 
     async def _commit(self, member_id: str, epoch: int, offset: int) -> bool:
@@ -246,8 +282,8 @@ class _CarelessConsumer(_CarelessMember):
             member_id=self._id,
             member_epoch=self._epoch,
             rebalance_timeout_ms=_SESSION_MS,
-            subscribed_topic_names=[NOTES],
-            topic_partitions=self._partitions if self._owns else [],
+            subscribed_topic_names=[NOTES, ORDERS],
+            topic_partitions=self._partitions if self._epoch else [],
         )
         answer = await self._coordinator.ask(request, ConsumerGroupHeartbeatResponse, 1)
         if answer is None:
@@ -258,4 +294,5 @@ class _CarelessConsumer(_CarelessMember):
         else:
             self._epoch = answer.member_epoch
             self._partitions: list[TopicPartitions] = answer.assignment.topic_partitions
-            self._assigned(owns=bool(self._partitions))
+            notes = self._world.image and self._world.image.topics.get(NOTES)
+            self._assigned(owns=any(notes and topic.topic_id == notes.id for topic in self._partitions))
