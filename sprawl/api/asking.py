@@ -68,7 +68,10 @@ _BY_NAME: Final[Mapping[ApiKey, int]] = {
 }
 """The last versions that identify topics by name."""
 _LANES: Final = 16
-"""Connections per node that the API's fetches share. Fetches on one connection wait for each other."""
+"""Connections per broker that forwarded requests share. Requests on one connection wait for each other, so fetches
+have as many again, and never delay a forwarded Produce."""
+_LONG_POLL_MS: Final = 1000
+"""A fetch that may wait longer has a connection of its own."""
 _TIMEOUT: Final = 10.0
 _SILENT_SECONDS: Final = 2.0
 """Time after which a node counts as silent."""
@@ -82,6 +85,7 @@ class ClusterClient:
         """Raises `ConfigError`."""
         self.services = services
         self.runtime = runtime
+        self.budget = services.long_requests
         self.calls = services.metadata.calls
         self.authorizer = services.metadata.authorizer
         self.visible = VisibleTopics(services.image, self.authorizer)
@@ -166,7 +170,11 @@ class ClusterClient:
         if version is not None:
             context.api_version = min(version, context.api_version)
         waits = getattr(request, "max_wait_ms", getattr(request, "timeout_ms", 0)) / 1000
-        answer = await self._forwarder.ask(node, self._handlers[key], context, request, max(_TIMEOUT, waits + 5.0))
+        timeout = max(_TIMEOUT, waits + 5.0)
+        if node != self._me and getattr(request, "max_wait_ms", 0) > _LONG_POLL_MS:
+            answer = await self._forwarder.long_poll(node, context, request, timeout)
+        else:
+            answer = await self._forwarder.ask(node, self._handlers[key], context, request, timeout)
         assert isinstance(answer, expect), f"the response to {key.name} is no {expect.__name__}"
         return answer
 
@@ -207,7 +215,7 @@ class ClusterClient:
 
     def _context(self, caller: Caller, key: ApiKey) -> RequestContext:
         version = _BY_NAME.get(key, REQUESTS[key].MAX_VERSION)
-        number = next(self._numbers)
+        number = next(self._numbers) - (_LANES if key is ApiKey.FETCH else 0)
         return RequestContext(
             version, HTTP_CLIENT_ID, caller.client_host, caller.principal, self._listener, number, sees_all_brokers=True
         )

@@ -23,6 +23,7 @@ from msgspec import to_builtins
 
 from sprawl.api.json_types import JsonType, json_type
 from sprawl.contract.fields import INT32, Spec
+from sprawl.quotas.long_requests import DEADLINE_SECONDS, LongRequestBudget, WorkKind
 from sprawl.security.access import Principal
 
 if TYPE_CHECKING:
@@ -52,8 +53,6 @@ class ApiCall:
     """Brokers whose part the answer lacks, because they did not answer. The header `SILENT_BROKERS` names them."""
     answer_headers: list[tuple[str, str]] = field(default_factory=list)
     """The operation may add headers of the response here."""
-    begin_long_poll: Callable[[], bool] = lambda: True
-    """See `HttpRequest`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +98,15 @@ class RouteTypes:
         return cls(in_path, types, defaults, body, None if answer is NoneType else json_type(answer))
 
 
+@dataclass(frozen=True, slots=True)
+class LongRunning:
+    """Declares that an operation runs within the budget for long requests, and ends when its client disconnects."""
+
+    slot: WorkKind | None
+    """The slot that the whole operation holds. None if it takes slots itself, on this broker or on others."""
+    seconds: float = DEADLINE_SECONDS
+
+
 @dataclass(frozen=True)
 class HttpOperation:
     method: str
@@ -117,6 +125,10 @@ class HttpOperation:
     """False: the operation itself identifies the caller. Such a path has no parameters."""
     problems: tuple[int, ...] = ()
     """Error statuses of this operation, besides those that every operation may return."""
+    long: LongRunning | None = None
+    """Required if the caller or the amount of data determines how long the operation takes."""
+    budget: LongRequestBudget | None = None
+    """Set for all operations of a broker."""
 
     @cached_property
     def types(self) -> RouteTypes:

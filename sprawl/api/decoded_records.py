@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Final
 
 from msgspec import UNSET, structs
@@ -69,7 +70,7 @@ class RequestReaders:
             self.schemas.compiled if has_schemas else None,
             mask=self._mask(caller, name),
             quota=quota,
-            in_thread=self._runtime.in_thread,
+            in_thread=partial(self._services.long_requests.in_thread, caller),
             schema_seconds=_SECONDS,
         )
 

@@ -7,12 +7,13 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import Annotated, Final
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.api.problems import Problem
 from sprawl.config.delays import DELIVER_TO
 from sprawl.contract.deliveries import DUE, DueHour, DuePartition, DueProblem, DueQuery, DueRecords
 from sprawl.contract.fields import Spec
 from sprawl.metadata.own_settings import topic_settings
+from sprawl.quotas.long_requests import WorkKind
 
 _SECONDS: Final = 9.0
 """Three such waits fit into the time that commands give a request."""
@@ -21,7 +22,7 @@ _HOURS: Final = 100
 
 
 class DelayRoutes(HttpRoutes):
-    @route("GET", "/v1/topics/{topic}/due", problems=(404, 409))
+    @route("GET", "/v1/topics/{topic}/due", problems=(404, 409), long=LongRunning(WorkKind.REPORT))
     async def describe_due(
         self, call: ApiCall, topic: str, limit: Annotated[int, "Number of hours with records.", Spec(1, 1000)] = _HOURS
     ) -> DueRecords:

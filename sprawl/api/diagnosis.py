@@ -9,7 +9,7 @@ from functools import partial
 from typing import Annotated, Final, Literal
 
 from sprawl.api.asking import ClusterClient, RecentFacts
-from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, json_text, route
+from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, json_text, route
 from sprawl.api.problems import Problem
 from sprawl.config.definitions import text_of
 from sprawl.contract.alerts import ALERTS, Alert, PastAlert, SilenceEnd, SilenceOrder
@@ -29,6 +29,7 @@ from sprawl.operations.doctor.incidents import incidents_of
 from sprawl.operations.errors import ClusterRefusedError
 from sprawl.operations.events import EventRecord, read_events
 from sprawl.operations.layout import Placed
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Operation, topic
 
@@ -49,7 +50,7 @@ class DiagnosisRoutes(HttpRoutes):
         self._facts = RecentFacts[Facts](cluster.runtime.clock.monotonic)
         self._quick = RecentFacts[Facts](cluster.runtime.clock.monotonic)
 
-    @route("GET", "/v1/doctor")
+    @route("GET", "/v1/doctor", long=LongRunning(WorkKind.REPORT))
     async def examine_cluster(self, call: ApiCall, max_lag: _MaxLag = None, checks: _Checks = "all") -> list[Finding]:
         """Problems of the cluster, the worst first; at least one finding for each check that applies."""
         caller = call.caller
@@ -63,7 +64,7 @@ class DiagnosisRoutes(HttpRoutes):
 
         facts = await (self._quick if is_quick else self._facts).of(caller, collect)
         judge = partial(diagnose, facts, most_lag=max_lag)  # takes 10 ms for 10,000 partitions
-        return await self._cluster.runtime.in_thread(judge)
+        return await self._cluster.budget.in_thread(caller, judge)
 
     async def _placed(self, caller: Caller) -> list[Placed]:
         """Returns what `layout` would ask for. The image has it already."""
@@ -97,7 +98,7 @@ class DiagnosisRoutes(HttpRoutes):
                     settings[name][GROWTH_MINIMUM] = str(copies)
         return settings
 
-    @route("GET", "/v1/incidents")
+    @route("GET", "/v1/incidents", long=LongRunning(WorkKind.REPORT))
     async def list_incidents(self, call: ApiCall, checks: _Checks = "all") -> list[Incident]:
         """Problems of the cluster, the worst first. Problems with one cause are one incident."""
         findings = await self.examine_cluster(call, checks=checks)

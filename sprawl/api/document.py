@@ -63,7 +63,8 @@ def _operation(operation: HttpOperation) -> dict[str, Any]:
         "tags": [operation.path.split("/")[2]],
         "responses": {str(operation.status if operation.types.answer else 204): _done(operation)},
     }
-    for status, words in {**_ALWAYS, **{problem: _SPECIAL[problem] for problem in operation.problems}}.items():
+    problems = operation.problems if operation.long is None else (*operation.problems, 429)
+    for status, words in {**_ALWAYS, **{problem: _SPECIAL[problem] for problem in problems}}.items():
         schema = {"$ref": "#/components/schemas/Problem"}
         declared["responses"][str(status)] = {"description": words, "content": {CONTENT_TYPE: {"schema": schema}}}
     parameters = [

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection, Mapping
-from typing import Final, Protocol
+from typing import Final, Protocol, runtime_checkable
 from urllib.parse import unquote
 
 from sprawl.api.problems import Problem
@@ -38,6 +38,11 @@ class HttpService(Protocol):
         ...
 
 
+@runtime_checkable
+class ServiceWithLongRequests(Protocol):
+    def is_long(self, method: str, path: str) -> bool: ...
+
+
 class HttpFront:
     def __init__(
         self, *services: HttpService, local: bool, names: Collection[str] = (), proxies: Proxies | None = None
@@ -51,6 +56,11 @@ class HttpFront:
 
     def serves(self, path: str) -> bool:
         return any(service.serves(self._proxies.own_path(path)) for service in self._services)
+
+    def is_long(self, method: str, path: str) -> bool:
+        own_path = self._proxies.own_path(path)
+        service = next(service for service in self._services if service.serves(own_path))
+        return isinstance(service, ServiceWithLongRequests) and service.is_long(method, own_path)
 
     async def answer(self, received: HttpRequest) -> HttpPage:
         request = self._proxies.as_sent(received)

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import UNSET
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.api.group_pauses import NodePauseOrders
 from sprawl.api.problems import Problem
 from sprawl.contract.calls import NodeCall, Row
@@ -42,6 +42,7 @@ from sprawl.operations.listings import all_groups
 from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.pausing import GroupControl
 from sprawl.operations.seeking import Aim, seek_to
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import may_see_topic
 from sprawl.wire.client import ClientError
@@ -121,7 +122,7 @@ class GroupRoutes(HttpRoutes):
         call.silent.update(answers.silent)
         return sorted(answers.rows(), key=lambda row: (row.topic, row.partition))
 
-    @route("GET", "/v1/groups/{group}/waiting", problems=(404,))
+    @route("GET", "/v1/groups/{group}/waiting", problems=(404,), long=LongRunning(WorkKind.REPORT))
     async def describe_waiting(
         self, call: ApiCall, group: str, limit: Annotated[int, "Oldest records of each partition.", Spec(1, 1000)] = 100
     ) -> list[WaitingRecord]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypeVar
 
-from sprawl.api.declarations import ApiCall, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, HttpRoutes, LongRunning, route
 from sprawl.contract import link_calls
 from sprawl.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.contract.link_calls import AlterLinkOrder, CompareOrder, HomeOrder, LinkQuery, NewLinkOrder, VerifyOrder
@@ -71,14 +71,14 @@ class LinkRoutes(HttpRoutes):
             return with_progress(known, nodes.by_node.values(), nodes.silent)
         return with_progress(known, nodes.by_node.values(), nodes.silent, recent.findings, recent.all_compared_ms)
 
-    @route("POST", "/v1/links/{link}/verify")
+    @route("POST", "/v1/links/{link}/verify", long=LongRunning(slot=None))
     async def verify_link(self, call: ApiCall, link: str, body: TopicsToVerify) -> VerificationReport:
         """List each difference between both clusters, and all that is not copied. Of the records, this compares the
         last batch of each partition."""
         order = VerifyOrder(link, body.topics, body.accept_gaps, body.accept)
         return verification_report(await self._verified(call, link_calls.VERIFY, order))
 
-    @route("POST", "/v1/links/{link}/compare")
+    @route("POST", "/v1/links/{link}/compare", long=LongRunning(slot=None))
     async def compare_records(self, call: ApiCall, link: str, body: RangesToCompare) -> VerificationReport:
         """Compare the records of both clusters for a few seconds. Repeat it with the ranges that are left."""
         verification = await self._verified(call, link_calls.COMPARE, CompareOrder(link, body.ranges))
@@ -122,14 +122,14 @@ class LinkRoutes(HttpRoutes):
         nodes = await self._cluster.calls.ask(link_calls.PROGRESS, LinkQuery(link), call.caller)
         return with_losses(rows, nodes.by_node.values())
 
-    @route("POST", "/v1/links/{link}/promote", problems=(409,))
+    @route("POST", "/v1/links/{link}/promote", problems=(409, 429))
     async def promote_topics(self, call: ApiCall, link: str, body: TopicsToPromote) -> list[TopicOutcome]:
         """Make copies ordinary topics, which no longer follow the source. Producers that write here wait for less than
         a second."""
         order = HomeOrder(link, body.topics, body.plan, body.quiet, body.force)
         return await self._change_home(call, MoveStep.PROMOTE, order, "Nothing was promoted")
 
-    @route("POST", "/v1/links/{link}/return", problems=(409,))
+    @route("POST", "/v1/links/{link}/return", problems=(409, 429))
     async def return_topics(self, call: ApiCall, link: str, body: TopicsToReturn) -> list[TopicOutcome]:
         """Make the former source of promoted topics their home again. Producers may write to them meanwhile."""
         order = HomeOrder(link, body.topics, body.plan, force=body.force)

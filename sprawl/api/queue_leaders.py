@@ -71,6 +71,7 @@ class QueueLeaders:
     def __init__(self, cluster: ClusterClient) -> None:
         self._services = cluster.services
         self._runtime = cluster.runtime
+        self._budget = cluster.budget
         self._forwarder = cluster.services.forwarder(any_node=True)
         self._turns = itertools.count()
         self._lanes = itertools.cycle(_LANES)
@@ -100,7 +101,11 @@ class QueueLeaders:
             for topic in answer.responses:
                 for data in topic.partitions:
                     await self._add(
-                        locked, names[topic.topic_id], Receipt(topic.topic_id, data.partition_index, 0, member), data
+                        caller,
+                        locked,
+                        names[topic.topic_id],
+                        Receipt(topic.topic_id, data.partition_index, 0, member),
+                        data,
                     )
         unwanted = dict.fromkeys(locked.gaps, AcknowledgeType.GAP) | dict.fromkeys(
             locked.surplus, AcknowledgeType.RELEASE
@@ -149,7 +154,12 @@ class QueueLeaders:
         return answer
 
     async def _add(
-        self, locked: LockedRecords, topic: str, partition: Receipt, data: ShareFetchResponsePartitionData
+        self,
+        caller: Caller,
+        locked: LockedRecords,
+        topic: str,
+        partition: Receipt,
+        data: ShareFetchResponsePartitionData,
     ) -> None:
         """Adds a leader's answer for one partition. `partition`: a receipt for any offset in it."""
         if data.error_code:
@@ -162,7 +172,7 @@ class QueueLeaders:
             for offset in range(run.first_offset, run.last_offset + 1)
         }
         try:
-            records = await self._runtime.in_thread(partial(_records_at, data, deliveries, locked.budget))
+            records = await self._budget.in_thread(caller, partial(_records_at, data, deliveries, locked.budget))
         except ProtocolError as problem:
             locked.unavailable[topic, data.partition_index] = f"offset {min(deliveries)} cannot be read: {problem}"
             return

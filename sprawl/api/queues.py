@@ -17,7 +17,7 @@ from typing import Final, TypeVar
 from msgspec import UNSET, structs
 
 from sprawl.api.asking import ClusterClient
-from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
 from sprawl.api.decoded_records import DecodedTexts, found_record, left_out_record
 from sprawl.api.problems import Problem, problem_of
 from sprawl.api.queue_leaders import LockedRecord, LockedRecords, QueueLeaders
@@ -37,6 +37,7 @@ from sprawl.contract.queues import (
 from sprawl.contract.records import MOST_RECORDS, DecodedParts
 from sprawl.controller.security_changes import QuotaKey
 from sprawl.metadata.image import TopicImage
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.quotas.request_throttle import REQUEST_TIME_MOST, TimedWork
 from sprawl.reading.budget import LARGEST_RECORD, ReadBudget
 from sprawl.reading.left_out import LeftOut
@@ -76,7 +77,13 @@ class QueueRoutes(HttpRoutes):
         self._members = QueueMembers(cluster)
         self._leaders = QueueLeaders(cluster)
 
-    @route("POST", "/v1/groups/{group}/receive", any_content_type=True, problems=(404, 409, 429))
+    @route(
+        "POST",
+        "/v1/groups/{group}/receive",
+        any_content_type=True,
+        problems=(404, 409, 429),
+        long=LongRunning(slot=None),
+    )
     async def receive(self, call: ApiCall, group: str, body: ReceiveRequest) -> EncodedAnswer[QueueRecords]:
         """Receive records of a share group. Each is locked for the caller, and has a receipt."""
         quota = self._cluster.readers.quota(call.caller, body.wait_ms / 1000)
@@ -94,13 +101,14 @@ class QueueRoutes(HttpRoutes):
         self._cluster.services.shares.partitions.check_served()
         self._readable_topics(receiver)
         deadline = self._cluster.runtime.clock.monotonic() + receiver.request.wait_ms / 1000
-        async with self._members.member(
-            receiver.call.caller, receiver.group, frozenset(receiver.request.topics)
-        ) as member:
-            locked = await self._take(receiver, member)
-            if not locked.records:
-                locked = await self._wait(receiver, member, deadline, locked)
-        return await self._answer(receiver.call.caller, receiver.quota, receiver.group, locked)
+        caller = receiver.call.caller
+        async with self._members.member(caller, receiver.group, frozenset(receiver.request.topics)) as member:
+            async with self._cluster.budget.slot(WorkKind.RECEIVE, caller):
+                locked = await self._take(receiver, member)
+                if locked.records:
+                    return await self._answer(caller, receiver.quota, receiver.group, locked)
+            locked = await self._wait(receiver, member, deadline, locked)  # idle workers hold no slot
+        return await self._answer(caller, receiver.quota, receiver.group, locked)
 
     def _readable_topics(self, receiver: _Receiver) -> list[TopicImage]:
         """Raises `Problem`, `ApiError`."""
@@ -137,8 +145,6 @@ class QueueRoutes(HttpRoutes):
 
         if seconds_left() <= 0:
             return locked
-        if not receiver.call.begin_long_poll():
-            raise Problem(429, "too many requests wait for records on this node: use further nodes", Retry_After="1")
         try:
             async with asyncio.timeout(max(deadline - clock.monotonic(), 0)):
                 await member.polling.acquire()
@@ -172,7 +178,7 @@ class QueueRoutes(HttpRoutes):
         lock_ms = locked.lock_ms or self._cluster.services.shares.partitions.settings(group_id).delivery.lock_ms
         unavailable = [UnavailablePartition(*part, problem) for part, problem in sorted(locked.unavailable.items())]
         encode = partial(_encoded, QueueRecords([], [], lock_ms, unavailable), shown, signer)
-        return await self._cluster.runtime.in_thread(encode) if shown else encode()
+        return await self._cluster.budget.in_thread(caller, encode) if shown else encode()
 
     @route("POST", "/v1/groups/{group}/acknowledge", any_content_type=True, problems=(404, 409))
     async def acknowledge(self, call: ApiCall, group: str, body: ReceiptLists) -> AcknowledgedCount:

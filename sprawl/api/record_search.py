@@ -25,7 +25,7 @@ from typing import Final, TypeVar
 
 from msgspec import UNSET
 
-from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, route
 from sprawl.api.decoded_records import DecodedTexts, found_record, left_out_record
 from sprawl.api.problems import Problem
 from sprawl.api.records import PAGE_BYTES, QUOTA_SECONDS
@@ -42,6 +42,7 @@ from sprawl.contract.records import (
 from sprawl.operations.errors import NoAnswerError, must_succeed
 from sprawl.operations.offsets import EARLIEST, LATEST, Partition
 from sprawl.operations.record_reading import search_cursor
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.reading.batches import BatchPiece, StoredBatches
 from sprawl.reading.budget import ReadBudget, detached, size_of
 from sprawl.reading.cursor import TopicCursor
@@ -302,7 +303,7 @@ class _Search:
 
 
 class SearchRoutes(HttpRoutes):
-    @route("POST", "/v1/topics/{topic}/search", problems=(404, 429))
+    @route("POST", "/v1/topics/{topic}/search", problems=(404, 429), long=LongRunning(WorkKind.SEARCH))
     async def search_records(self, call: ApiCall, topic: str, body: SearchRequest) -> EncodedAnswer[SearchResult]:
         """Search the records of some partitions (default: the first ones). Changes nothing."""
         order, limit = body.order, body.limit

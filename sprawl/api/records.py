@@ -15,7 +15,7 @@ from typing import Annotated, Final
 
 from msgspec import to_builtins
 
-from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, PathNumber, route
+from sprawl.api.declarations import ApiCall, EncodedAnswer, HttpRoutes, LongRunning, PathNumber, route
 from sprawl.api.decoded_records import shown_record
 from sprawl.api.problems import Problem, problem_of
 from sprawl.contract.deliveries import ChosenLetters, ReturnedLetter
@@ -37,6 +37,7 @@ from sprawl.operations.offsets import EARLIEST, LATEST
 from sprawl.operations.record_lines import Content, RecordLine
 from sprawl.operations.record_reading import refusal_for
 from sprawl.operations.record_writing import Writer
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import size_of
 from sprawl.reading.left_out import LeftOut
@@ -111,7 +112,12 @@ class RecordRoutes(HttpRoutes):
                 message = f"{call.caller.principal} may not describe a subject that has schema {schema}"
                 raise Problem(403, message, "TOPIC_AUTHORIZATION_FAILED")
 
-    @route("GET", "/v1/topics/{topic}/partitions/{partition}/records", problems=(404, 413, 416, 429))
+    @route(
+        "GET",
+        "/v1/topics/{topic}/partitions/{partition}/records",
+        problems=(404, 413, 416, 429),
+        long=LongRunning(WorkKind.CONSUME),
+    )
     async def consume(
         self,
         call: ApiCall,
@@ -139,15 +145,15 @@ class RecordRoutes(HttpRoutes):
         data = await read_partition(self._cluster.of(call.caller), reader, partition, leaders[part], first, wait_ms)
         records, following = await _page(reader, partition, reader.batches(data, first), limit)
         quota.charge_answer(sum(map(size_of, records)))
-        return await self._cluster.runtime.in_thread(
+        return await reader.run(
             lambda: EncodedAnswer.of(RecordPage(list(map(shown_record, records)), following, data.high_watermark))
         )
 
-    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429))
+    @route("POST", "/v1/topics/{topic}/redrive", problems=(404, 413, 429), long=LongRunning(WorkKind.SEARCH))
     async def redrive_letters(self, call: ApiCall, topic: str, body: ChosenLetters) -> list[ReturnedLetter]:
         """Write dead letters to their original topics again. The letters stay in this topic."""
         cluster = self._cluster.of(call.caller)
-        in_thread = self._cluster.runtime.in_thread
+        in_thread = partial(self._cluster.budget.in_thread, call.caller)
         places = list(dict.fromkeys((letter.partition, letter.offset) for letter in body.letters))
         quota = self._cluster.readers.quota(call.caller, QUOTA_SECONDS)
         source = LetterSource(

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, nullcontext
 from functools import partial
 from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
@@ -104,6 +105,14 @@ class ApiService:
     def serves(self, path: str) -> bool:
         return path.startswith(PREFIX)
 
+    def is_long(self, method: str, path: str) -> bool:
+        if self._operations is None:
+            return True  # the request waits for an import, and must not hold a slot that the registry needs
+        try:
+            return self._find(method, path.rstrip("/"))[0].long is not None
+        except Problem:
+            return False  # `respond` reports the unknown path or method
+
     def refusal(self, problem: Problem, path: str) -> HttpPage:
         return problem.page(path)
 
@@ -129,17 +138,18 @@ class ApiService:
             return await _page(200, encoded)
         operation, names = self._find(request.method, path)
         arguments = _arguments(operation, names, request.query)
-        read = partial(_body, operation, request)
-        body = read() if len(request.body) <= _AT_ONCE_BYTES else await self._in_thread(read)
-        if operation.types.body is not None:
-            arguments["body"] = body
-        call = ApiCall(caller, request.headers, begin_long_poll=request.begin_long_poll)
+        call = ApiCall(caller, request.headers)
         loop = asyncio.get_running_loop()
         began = loop.time()
-        if request.method in SAFE:  # a coordinator or leader may be about to answer
-            answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
-        else:
-            answer = await operation.do(call, **arguments)
+        async with self._admitted(operation, caller, request) as in_thread:
+            read = partial(_body, operation, request)
+            body = read() if len(request.body) <= _AT_ONCE_BYTES else await in_thread(read)
+            if operation.types.body is not None:
+                arguments["body"] = body
+            if request.method in SAFE:  # a coordinator or leader may be about to answer
+                answer = await patiently(lambda: operation.do(call, **arguments), _PATIENCE, only_reads=True)
+            else:
+                answer = await operation.do(call, **arguments)
         if not is_open and answer is not None and loop.time() - began > _LOGIN_SECONDS:
             await self._identify(request)
         if not is_open and (cookie := self._renewal(request.headers)):
@@ -150,6 +160,21 @@ class ApiService:
         if operation.types.answer is None:
             return HttpPage(204 if operation.status == 200 else operation.status, _JSON, b"", headers)
         return await _page(operation.status, answer, headers)
+
+    @asynccontextmanager
+    async def _admitted(
+        self, operation: HttpOperation, caller: Caller, request: HttpRequest
+    ) -> AsyncIterator[InThread]:
+        """Runs a long operation within the budget. Yields the threads that the request may use. Raises `ApiError`."""
+        long, budget = operation.long, operation.budget
+        if long is None:
+            yield self._in_thread
+            return
+        assert budget is not None, "a long operation needs the broker's budget"
+        async with budget.admit(caller, long.seconds, len(request.body)):
+            request.on_admitted()
+            async with nullcontext() if long.slot is None else budget.slot(long.slot, caller):
+                yield partial(budget.in_thread, caller)
 
     def _find(self, method: str, path: str) -> tuple[HttpOperation, dict[str, str]]:
         steps = path.split("/")

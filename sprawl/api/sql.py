@@ -7,7 +7,7 @@ from difflib import get_close_matches
 from importlib.util import find_spec
 from typing import Final
 
-from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, Caller, EncodedAnswer, HttpRoutes, LongRunning, route
 from sprawl.api.problems import Problem
 from sprawl.config.topics import TopicConfig
 from sprawl.contract.sql import SqlColumn, SqlRequest, SqlResult, SqlTopic
@@ -27,7 +27,7 @@ _QUOTA_SECONDS: Final = 10.0
 
 
 class SqlRoutes(HttpRoutes):
-    @route("POST", "/v1/sql", problems=(422, 429, 501))
+    @route("POST", "/v1/sql", problems=(422, 429, 501), long=LongRunning(slot=None))
     async def run_sql(self, call: ApiCall, body: SqlRequest) -> EncodedAnswer[SqlResult]:
         """Run a query on topics. Changes nothing."""
         services = self._cluster.services
@@ -41,7 +41,7 @@ class SqlRoutes(HttpRoutes):
         try:
             topics = CallersTopics(services, call.caller)
             quota = self._cluster.readers.quota(call.caller, _QUOTA_SECONDS)
-            answer = await service.answer(body.query, topics, body.rows, body.records or None, quota)
+            answer = await service.answer(call.caller, body.query, topics, body.rows, body.records or None, quota)
         except QuotaUsedUp as refusal:
             refusal.message += ", and read fewer records, by a condition for the time or by `records`"
             raise

@@ -12,7 +12,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import structs
 
 from sprawl.api.asking import ClusterClient, RecentFacts
-from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, route
+from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, LongRunning, route
 from sprawl.api.topics import Only, Search, add_traits, summary_of
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.contract.fields import Spec
@@ -26,6 +26,7 @@ from sprawl.contract.topic_activity import (
     TopicSums,
 )
 from sprawl.contract.topics import ActiveTopic, OneTopic
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.runtime.turns import in_turns
 
 
@@ -76,7 +77,7 @@ class TopicActivityRoutes(HttpRoutes):
         super().__init__(cluster)
         self._recent = RecentFacts[TopicActivity](cluster.runtime.clock.monotonic, lambda facts: not facts.silent)
 
-    @route("GET", "/v1/topic-activity")
+    @route("GET", "/v1/topic-activity", long=LongRunning(WorkKind.REPORT))
     async def list_topic_activity(
         self,
         call: ApiCall,

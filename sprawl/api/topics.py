@@ -9,7 +9,7 @@ from typing import Annotated, Final
 from msgspec import UNSET, structs
 
 from sprawl.api.asking import ClusterClient
-from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, PathNumber, route
+from sprawl.api.declarations import ApiCall, Caller, HttpRoutes, LongRunning, PathNumber, route
 from sprawl.api.problems import Problem
 from sprawl.api.visible_topics import TopicHealth
 from sprawl.config.topics import TopicConfig
@@ -42,6 +42,7 @@ from sprawl.operations.partitions import set_replicas
 from sprawl.operations.topic_description import describe_partitions, describe_topic
 from sprawl.operations.topics import add_partitions, create_topic, delete_topics
 from sprawl.operations.unread import TopicReaders
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.runtime.turns import in_turns
 from sprawl.schemas.schema_fields import messages_of
 from sprawl.schemas.topic_subjects import TopicPart
@@ -123,7 +124,7 @@ class TopicRoutes(HttpRoutes):
         """Delete a topic. It can be undeleted for `sprawl.deleted.topic.retention.ms`."""
         await delete_topics(self._cluster.of(call.caller), [topic])
 
-    @route("GET", "/v1/topics/{topic}/unread", problems=(404,))
+    @route("GET", "/v1/topics/{topic}/unread", problems=(404,), long=LongRunning(WorkKind.REPORT))
     async def list_unread(
         self,
         call: ApiCall,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -116,14 +117,18 @@ class NodeCalls:
     ) -> A:
         """Asks the active controller, after an election if necessary. Raises `ApiError`, `ClientError`."""
         user = user or self._this_node
-        envelope = await self._controller.ask(
-            call_envelope(call, query, user.principal, user.client_host),
-            expect=EnvelopeResponse,
-            timeout=call.seconds or _CONTROLLER_SECONDS,
-            lane=lane or call.lane or LANE,
-            search_timeout=_ELECTION_SECONDS,
-        )
+        with self._lane_for(call, lane or call.lane or LANE) as chosen_lane:
+            envelope = await self._controller.ask(
+                call_envelope(call, query, user.principal, user.client_host),
+                expect=EnvelopeResponse,
+                timeout=call.seconds or _CONTROLLER_SECONDS,
+                lane=chosen_lane,
+                search_timeout=_ELECTION_SECONDS,
+            )
         return opened_answer(call, envelope)
+
+    def _lane_for(self, call: NodeCall[Q, A], shared_lane: str) -> AbstractContextManager[str]:
+        return self._peers.cancellable_lane() if call.cancellable else nullcontext(shared_lane)
 
     async def _ask(
         self, node: int, call: NodeCall[Q, A], query: Q, user: Requester | None, seconds: float, lane: str
@@ -134,5 +139,8 @@ class NodeCalls:
             envelope = await self.answer(user, call.name, call_json(call.query_json(query)))
         else:
             request = call_envelope(call, query, user.principal, user.client_host)
-            envelope = await self._peers.request(node, request, expect=EnvelopeResponse, timeout=seconds, lane=lane)
+            with self._lane_for(call, lane) as chosen_lane:
+                envelope = await self._peers.request(
+                    node, request, expect=EnvelopeResponse, timeout=seconds, lane=chosen_lane
+                )
         return opened_answer(call, envelope)

@@ -22,6 +22,7 @@ from sprawl.collectors.forecast import ExpectedLoadMetrics, measure_balance, mea
 from sprawl.collectors.group_health import GroupHealth
 from sprawl.collectors.groups import GroupLagMetrics, TransactionMetrics, measure_shares
 from sprawl.collectors.load import NodeLoadMetrics
+from sprawl.collectors.long_requests import measure_long_requests
 from sprawl.collectors.partitions import PartitionMetrics, measure_delays, measure_links, measure_tables, measure_upkeep
 from sprawl.collectors.traffic import QuotaMetrics, Traffic
 from sprawl.collectors.traffic_drops import TrafficDropWatch
@@ -172,6 +173,7 @@ class Watch:
             if services.tiers.service.second_region is not None:
                 measure_second_region(registry, services.tiers.service.second_region)
         measure_upkeep(registry, services.records.cleaner, services.records.scrubber)
+        measure_long_requests(registry, services.long_requests)
         measure_shares(registry, services.shares.partitions, services.shares.dead_letters)
         self.quotas = QuotaMetrics(registry, services.quotas.client_quotas, clock.monotonic)
         measure_balance(registry, services.balancer.service, services.balancer.scaling)

@@ -263,8 +263,12 @@ class NodeFindingsQuery(LinkQuery, frozen=True):
 
 
 _VERIFY: Final = "link-verify"
-VERIFY: Final = NodeCall[VerifyOrder, LinkVerification](_VERIFY, variant=("order", "verify"), answered_by=CONTROLLER)
-COMPARE: Final = NodeCall[CompareOrder, LinkVerification](_VERIFY, variant=("order", "compare"), answered_by=CONTROLLER)
+VERIFY: Final = NodeCall[VerifyOrder, LinkVerification](
+    _VERIFY, variant=("order", "verify"), answered_by=CONTROLLER, cancellable=True
+)
+COMPARE: Final = NodeCall[CompareOrder, LinkVerification](
+    _VERIFY, variant=("order", "compare"), answered_by=CONTROLLER, cancellable=True
+)
 RECENT: Final = NodeCall[LinkQuery, LinkVerification | None](
     _VERIFY, variant=("order", "recent"), answered_by=CONTROLLER
 )

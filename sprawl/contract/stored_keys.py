@@ -11,6 +11,8 @@ from msgspec import Struct
 from sprawl.contract.calls import NodeCall
 
 LONGEST_SEARCH_SECONDS: Final = 3600
+MAX_SEARCHED_KEYS: Final = 1000
+"""Encodings of the key in one search, including the typed one."""
 StoragePlace = Literal["disk", "journal", "tier", "trash", "second region", "table"]
 
 
@@ -56,4 +58,6 @@ class KeySearchOrder(Struct):
     partitions: list[int]
 
 
-SEARCH_KEY: Final = NodeCall[KeySearchOrder, KeyInFiles]("search-key", seconds=2 * LONGEST_SEARCH_SECONDS, lane="key")
+SEARCH_KEY: Final = NodeCall[KeySearchOrder, KeyInFiles](
+    "search-key", seconds=2 * LONGEST_SEARCH_SECONDS, cancellable=True
+)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from base64 import b64encode
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from functools import partial
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Final, NamedTuple
 
 from sprawl.contract.stored_keys import KeyInFiles, StoragePlace, StoredKeyQuery, StoredValues
@@ -28,6 +27,7 @@ _MASKED_KEYS: Final = (
     "records with masked keys were not searched: run the check as a user who may alter the topics that the dead "
     "letters came from"
 )
+_STEP_BYTES: Final = 256 * 1024
 
 
 class SearchedFile(NamedTuple):
@@ -50,6 +50,8 @@ class KeyFindings:
     def __init__(self, node_id: int, reader: RecordReader, query: StoredKeyQuery) -> None:
         self._node_id = node_id
         self._reader = reader
+        self.run = reader.run
+        """Runs one step of the search in a thread."""
         self._key = WantedKey(query.key, reader.codecs, query.forms)
         self._values: dict[tuple[StoragePlace, int, _KeyForm], StoredValues] = {}
         self._gaps: list[str] = []
@@ -86,34 +88,28 @@ class KeyFindings:
 
     async def search_pieces(self, file: SearchedFile, pieces: AsyncIterator[Buffer]) -> None:
         """Takes a file whose batches may span its pieces. Raises `ProtocolError`."""
-        async for batches in whole_batches(pieces, self._reader.run):
+        async for batches in whole_batches(pieces, self.run):
             await self.search_batches(file, batches)
 
     async def search_batches(self, file: SearchedFile, batches: Buffer) -> None:
         """Raises `ProtocolError`."""
         node = self._node_id if file.place == "disk" else None
-        for form, count in (await self._reader.run(partial(self._count, memoryview(batches)))).items():
+        scan = _BatchScan(memoryview(batches), self._values_in)
+        while await self.run(scan.step):
+            pass
+        for form, count in scan.counts.items():
             first = StoredValues(file.place, file.partition, node, form.key, form.schema_header, file.name)
             self._values.setdefault((file.place, file.partition, form), first).records += count
 
-    def _count(self, batches: memoryview) -> Counter[_KeyForm]:
-        counts = Counter[_KeyForm]()
-        for position, header in resting(headers(batches)):
-            if not check_crc(batches, position, header):
-                raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
-            if header.is_control or not header.record_count:
-                continue
-            for piece in pieces_of(batches[position : position + header.size], header, LARGEST_RECORD):
-                records: Iterable[Record]
-                if not isinstance(piece, LeftOut):
-                    records = resting(piece.records()) if self._must_read(piece) else ()
-                elif piece.beginning is not None:
-                    records = [piece.beginning]
-                else:
-                    raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
-                values = (record for record in records if record.value is not None)
-                counts.update(_KeyForm.of(record) for record in values if self._matches(record))
-        return counts
+    def _values_in(self, piece: BatchPiece | LeftOut) -> Iterator[Record]:
+        records: Iterable[Record]
+        if not isinstance(piece, LeftOut):
+            records = resting(piece.records()) if self._must_read(piece) else ()
+        elif piece.beginning is not None:
+            records = [piece.beginning]
+        else:
+            raise ProtocolError(f"offset {piece.offset}: {piece.problem}")
+        return (record for record in records if record.value is not None and self._matches(record))
 
     def _must_read(self, piece: BatchPiece) -> bool:
         """Dead letters are read whether or not they contain the key. Otherwise the warning would confirm it."""
@@ -124,3 +120,34 @@ class KeyFindings:
             self._skipped_masked_keys = True
             return False
         return self._key.is_key_of(record)
+
+
+class _BatchScan:
+    """Counts the values of a key in steps of bounded decompressed size, because batches may expand a thousandfold."""
+
+    def __init__(self, batches: memoryview, values_in: Callable[[BatchPiece | LeftOut], Iterable[Record]]) -> None:
+        self.counts = Counter[_KeyForm]()
+        self._values_in = values_in
+        self._pieces = _checked_pieces(batches)
+        self._current: BatchPiece | LeftOut | None = None
+        """Stays set if a step needs a schema or a permission, so that the repeated step resumes here."""
+
+    def step(self) -> bool:
+        """Returns False after the last record. Runs in `RecordReader.run`. Raises `ProtocolError`."""
+        scanned_bytes = 0
+        while scanned_bytes < _STEP_BYTES:
+            piece = self._current = self._current or next(self._pieces, None)
+            if piece is None:
+                return False
+            self.counts += Counter(map(_KeyForm.of, self._values_in(piece)))
+            scanned_bytes += _STEP_BYTES if isinstance(piece, LeftOut) else len(piece.content)
+            self._current = None
+        return True
+
+
+def _checked_pieces(batches: memoryview) -> Iterator[BatchPiece | LeftOut]:
+    for position, header in resting(headers(batches)):
+        if not check_crc(batches, position, header):
+            raise ProtocolError(f"the batch at offset {header.base_offset} has a wrong checksum")
+        if header.record_count and not header.is_control:
+            yield from pieces_of(batches[position : position + header.size], header, LARGEST_RECORD)

@@ -37,7 +37,7 @@ async def search_disk(
     partition_of: dict[str, int] = {}
 
     async def listing() -> Iterable[str]:
-        partition_of.update(await runtime.in_thread(partial(_segment_files, runtime.files, root, topic, partitions)))
+        partition_of.update(await findings.run(partial(_segment_files, runtime.files, root, topic, partitions)))
         return partition_of
 
     async def pieces(name: str) -> AsyncIterator[Buffer]:
@@ -100,7 +100,7 @@ async def search_bucket(
     await findings.search_each(listing, search)
 
 
-async def search_journals(findings: KeyFindings, runtime: Runtime, store: ObjectStore, topic_id: UUID) -> None:
+async def search_journals(findings: KeyFindings, store: ObjectStore, topic_id: UUID) -> None:
     names = [listed.key async for listed in list_all(store, JOURNALS) if number_in(listed.key) is not None]
 
     async def listing() -> list[str]:
@@ -108,7 +108,7 @@ async def search_journals(findings: KeyFindings, runtime: Runtime, store: Object
 
     async def search(name: str) -> None:
         content = memoryview(await store.get(name))
-        header, positions = await runtime.in_thread(partial(JournalHeader.parse, content))
+        header, positions = await findings.run(partial(JournalHeader.parse, content))
         for part, start in zip(header.parts, positions, strict=True):
             if part.topic_id == topic_id:
                 file = SearchedFile("journal", part.partition, name)

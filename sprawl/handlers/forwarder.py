@@ -108,8 +108,16 @@ class Forwarder:
 
     async def ask_other(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
         """Returns and raises as `ask`, for a node other than this one."""
+        return await self._forward(node, context, request, timeout, self._lane(context))
+
+    async def long_poll(self, node: int, context: RequestContext, request: Request, timeout: float) -> Any:
+        """Like `ask_other`, but on a connection of its own. A cancellation also ends the request on `node`."""
+        with self._peers.cancellable_lane() as lane:
+            return await self._forward(node, context, request, timeout, lane)
+
+    async def _forward(self, node: int, context: RequestContext, request: Request, timeout: float, lane: str) -> Any:
         answer = await self._peers.request(
-            node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=self._lane(context)
+            node, sealed(context, request), expect=EnvelopeResponse, timeout=timeout, lane=lane
         )
         if answer.response_data is None and not answer.error_code:
             return None

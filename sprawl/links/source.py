@@ -28,6 +28,7 @@ from sprawl.links.login import LinkLogin
 from sprawl.metadata.image import ConfigKind, MetadataImage
 from sprawl.metadata.link_settings import LinkSettings
 from sprawl.runtime import Runtime
+from sprawl.runtime.turns import InThread
 from sprawl.security.key_stores import client_context
 from sprawl.wire.client import ClientError, KafkaClient, NotConnectedError, UnsupportedError
 from sprawl.wire.sasl import SaslError
@@ -109,13 +110,18 @@ class _SourceConnection:
 
 class SourceCluster:
     def __init__(
-        self, link: str, settings: LinkSettings, runtime: Runtime, image: Callable[[], MetadataImage] | None = None
+        self,
+        link: str,
+        settings: LinkSettings,
+        runtime: Runtime,
+        image: Callable[[], MetadataImage] | None = None,
+        in_thread: InThread | None = None,
     ) -> None:
         """`image` has the cluster id of this cluster, and the identity of the source once the link exists."""
         self.settings = settings
         self._link = link
         self._runtime = runtime
-        self.in_thread = runtime.in_thread
+        self.in_thread: InThread = in_thread or runtime.in_thread
         self._image = image
         self._addresses: dict[int, tuple[str, int]] = {}
         """Addresses of the brokers, from the latest metadata."""
@@ -172,7 +178,7 @@ class SourceCluster:
             return read(cast("R", type(request).RESPONSE.parse(memoryview(body), version)))
 
         try:
-            return await self.in_thread(parse)
+            return cast("T", await self.in_thread(parse))
         except ProtocolError as problem:
             raise ClientError(f"the source sent an answer that cannot be read: {problem}") from problem
 

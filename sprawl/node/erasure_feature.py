@@ -17,6 +17,7 @@ from sprawl.node.registry_feature import RegistryFeature
 from sprawl.node.tables_feature import TablesFeature
 from sprawl.node.tiers_feature import TiersFeature
 from sprawl.objects.errors import StoreError
+from sprawl.quotas.long_requests import DeadlineExceeded, WorkKind
 from sprawl.runtime.late_imports import import_in_thread
 from sprawl.security import access
 from sprawl.security.access import Operation, Requester, check_access
@@ -26,7 +27,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode
 if TYPE_CHECKING:
     from sprawl.erasure.findings import KeyFindings
 
-_SEARCHES_AT_ONCE: Final = 2
+_TIMED_OUT: Final = "the time has run out"
 _WAIT_SECONDS: Final = 30.0
 """Longest wait for the table's writer, and for the write-ahead log."""
 
@@ -47,7 +48,6 @@ class ErasureFeature(NodeFeature):
         self._partitions = records.partitions
         self._registry = registry
         self._tables = tables
-        self._slots = asyncio.Semaphore(_SEARCHES_AT_ONCE)
         metadata.calls.serve(SEARCH_KEY, self._take_step)
 
     async def search(self, user: Requester, query: StoredKeyQuery) -> KeyInFiles:
@@ -75,13 +75,14 @@ class ErasureFeature(NodeFeature):
         mask = mask_for(self._metadata.authorizer, user, topic.name, node.present().sprawl_masked_fields)
         if mask is not None and mask.hides_keys:
             raise ApiError(ErrorCode.TOPIC_AUTHORIZATION_FAILED, f"the keys of {topic.name} are masked")
-        reader = RecordReader(topic.name, schemas, mask=mask, quota=None, in_thread=node.runtime.in_thread)
+        budget = node.long_requests
+        reader = RecordReader(topic.name, schemas, mask=mask, quota=None, in_thread=partial(budget.in_thread, user))
         findings = KeyFindings(node.identity.node_id, reader, order.query)
         try:
-            async with asyncio.timeout(order.query.seconds), self._slots:
+            async with budget.admit(user, order.query.seconds), budget.slot(WorkKind.ERASURE, user, queue_seconds=None):
                 await self._search(findings, topic, order)
         except (StoreError, OSError, ApiError, ClientError) as problem:
-            findings.note_gap(f"{order.step} not searched: {str(problem) or 'the time has run out'}")
+            findings.note_gap(f"{order.step} not searched: {_cause_of(problem)}")
         return findings.result()
 
     async def _search(self, findings: KeyFindings, topic: TopicImage, order: KeySearchOrder) -> None:
@@ -91,7 +92,7 @@ class ErasureFeature(NodeFeature):
         config = node.settings.topic(node.image(), topic.name)
         match order.step:
             case KeySearchStep.JOURNAL if config.diskless_enable and store is not None:
-                await search_journals(findings, node.runtime, store, topic.id)
+                await search_journals(findings, store, topic.id)
             case KeySearchStep.DISK:
                 for index in order.partitions:
                     if (partition := self._partitions.find_by_id(topic.id, index)) is not None:
@@ -136,3 +137,9 @@ class ErasureFeature(NodeFeature):
             await search_table(findings, node.runtime, lake, topic)
         finally:
             await store.close()
+
+
+def _cause_of(problem: Exception) -> str:
+    if isinstance(problem, DeadlineExceeded):
+        return _TIMED_OUT
+    return str(problem).rstrip(".") or _TIMED_OUT

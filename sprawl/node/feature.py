@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from sprawl.metadata.image import ConfigKind
 from sprawl.metadata.own_settings import OwnTopicSettings, topics_that_set
+from sprawl.quotas.long_requests import LongRequestBudget
 from sprawl.reporting.producer_traffic import ProducerTraffic
 
 if TYPE_CHECKING:
@@ -69,6 +70,10 @@ class NodeParts:
     """Returns the journal that has this node's own logs, if it has no volume."""
     producer_traffic: ProducerTraffic = field(default_factory=ProducerTraffic)
     gossip_findings: Callable[[], list[GossipFinding]] = list
+    long_requests: LongRequestBudget = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.long_requests = LongRequestBudget(self.identity.node_id, self.runtime)
 
     def image(self) -> MetadataImage:
         return self.quorum.image

@@ -10,6 +10,7 @@ from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final
 
+from sprawl.calls.node_calls import CallUser
 from sprawl.contract import link_calls
 from sprawl.contract.calls import A, NodeCall, NoQuery, Q
 from sprawl.contract.link_calls import (
@@ -37,8 +38,9 @@ from sprawl.node.groups_feature import GroupsFeature
 from sprawl.node.metadata_feature import MetadataFeature
 from sprawl.node.records_feature import RecordsFeature
 from sprawl.node.secret_feature import SecretFeature
+from sprawl.quotas.long_requests import WorkKind
 from sprawl.runtime.late_imports import import_in_thread
-from sprawl.security.access import CLUSTER, Operation, Requester, check_access
+from sprawl.security.access import CLUSTER, NODE, Operation, Principal, Requester, check_access
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -57,6 +59,8 @@ log = logging.getLogger(__name__)
 _LANE: Final = "links"
 FIRST_LINK: Final = "source"
 """Name of the link that `sprawl.follow` creates."""
+_VERIFY_QUEUE_SECONDS: Final = 15.0
+"""Half of the timeout of a call to the controller."""
 _PAUSE: Final = 1.0
 _ORDER_SECONDS: Final = 10.0
 
@@ -156,8 +160,10 @@ class LinksFeature(NodeFeature):
         )
         metadata = self._metadata
         readers = NodeLane(metadata.topic_dependencies, link_calls.VERIFY.name, _ORDER_SECONDS)
+        broker = CallUser(Principal(NODE, str(node.identity.node_id)))
+        in_thread = partial(node.long_requests.in_thread, broker)  # periodic verifications have no user
         verifier = self.verifier = LinkVerifier(
-            node.quorum, metadata.controller, node.runtime, self._secrets(), readers, self._findings_of
+            node.quorum, metadata.controller, node.runtime, self._secrets(), readers, self._findings_of, in_thread
         )
         self._verify_orders = VerifyOrders(verifier, metadata.controller, metadata.audit.done)
         self._running.set()
@@ -255,7 +261,11 @@ class LinksFeature(NodeFeature):
                 name = order.link_name if isinstance(order, LinkQuery) else ""
                 raise ApiError(ErrorCode.RESOURCE_NOT_FOUND, f"There is no link {name!r}; there are: none.")
             check_access(self._metadata.authorizer, requester, right, CLUSTER)
-            return await method(self._verify_orders)(requester, order)
+            if not call.cancellable:
+                return await method(self._verify_orders)(requester, order)
+            budget = self._node.long_requests
+            async with budget.admit(requester), budget.slot(WorkKind.VERIFICATION, requester, _VERIFY_QUEUE_SECONDS):
+                return await method(self._verify_orders)(requester, order)
 
         self._metadata.calls.serve(call, answer)
 

@@ -60,6 +60,7 @@ class Services(NodeParts):
     """
 
     def __post_init__(self) -> None:
+        super().__post_init__()
         metadata = self.metadata = MetadataFeature(
             self, lambda partitions: self.records.partitions.hand_over(partitions)
         )

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 class SqlFeature(NodeFeature):
     def __init__(self, node: NodeParts, registry: RegistryFeature, tables: TablesFeature) -> None:
         self._runtime, self._registry, self._tables = node.runtime, registry, tables
+        self._budget = node.long_requests
         self._made: SqlService | None = None
         self._making = asyncio.Lock()
 
@@ -28,7 +29,9 @@ class SqlFeature(NodeFeature):
                 from sprawl.sql.service import SqlService
 
                 tables = self._tables
-                self._made = SqlService(tables.cluster, self._runtime, self._registry.record_schemas, tables.begun)
+                self._made = SqlService(
+                    tables.cluster, self._runtime, self._budget, self._registry.record_schemas, tables.begun
+                )
             return self._made
 
     async def stop(self) -> None:

@@ -9,8 +9,15 @@ from enum import Enum, auto
 from typing import Final, Literal
 
 from sprawl.config.topics import FOREVER, TopicConfig
+from sprawl.contract.fields import with_fields
 from sprawl.contract.records import KeyCopy, KeyErasure
-from sprawl.contract.stored_keys import LONGEST_SEARCH_SECONDS, KeyInFiles, StoredKeyQuery, StoredValues
+from sprawl.contract.stored_keys import (
+    LONGEST_SEARCH_SECONDS,
+    MAX_SEARCHED_KEYS,
+    KeyInFiles,
+    StoredKeyQuery,
+    StoredValues,
+)
 from sprawl.metadata.own_settings import OwnTopicSettings
 from sprawl.operations.cluster_queries import ClusterQueries
 from sprawl.operations.configs import settings_of
@@ -80,6 +87,18 @@ async def erase_key(
 
 
 async def _search_files(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
+    """Splits the key's encodings into as many searches as the broker's limit requires."""
+    values: dict[tuple[object, ...], StoredValues] = {}
+    unsearched: list[str] = []
+    batch_size = MAX_SEARCHED_KEYS - 1
+    for start in range(0, max(len(query.forms), 1), batch_size):
+        result = await _search_batch(cluster, with_fields(query, forms=query.forms[start : start + batch_size]))
+        values |= {(row.place, row.partition, row.node, row.key, row.schema_header): row for row in result.values}
+        unsearched += result.unsearched
+    return KeyInFiles(list(values.values()), list(dict.fromkeys(unsearched)))
+
+
+async def _search_batch(cluster: ClusterQueries, query: StoredKeyQuery) -> KeyInFiles:
     reason = "that takes Sprawl 0.6 or later, and a node with --http"
     try:
         if (in_files := await cluster.stored_key(query)) is not None:

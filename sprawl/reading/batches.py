@@ -13,6 +13,7 @@ from typing import Final
 from sprawl.reading.budget import ANY_SIZE, LARGEST_RECORD, ReadBudget, detached, size_of
 from sprawl.reading.left_out import LeftOut, LeftOutCause
 from sprawl.reading.subjects import ORIGIN_HEADERS
+from sprawl.runtime.turns import rest
 from sprawl_protocol.batches import HEADER_SIZE, BatchHeader, headers
 from sprawl_protocol.compression import DecompressedStream, TooLargeError
 from sprawl_protocol.errors import ProtocolError
@@ -89,11 +90,16 @@ class StoredBatches:
         `committed` takes the place of `aborted` if it has seen earlier batches."""
         committed = committed or ReadCommitted(self.aborted)
         view = memoryview(self.batches)
+        bytes_since_rest = 0
         for position, header in headers(view):
             if header.base_offset >= self.end:
                 return
             if committed.sees(view, position, header) and header.next_offset > self.start:
                 for piece in pieces_of(view[position : position + header.size], header, self.largest):
+                    bytes_since_rest += _PIECE_BYTES if isinstance(piece, LeftOut) else len(piece.content)
+                    if bytes_since_rest > _PIECE_BYTES:  # a search that skips every piece must remain interruptible
+                        bytes_since_rest = 0
+                        rest()
                     if isinstance(piece, LeftOut) and piece.offset < self.start < piece.next_offset:
                         piece = replace(piece, offset=self.start)
                     if isinstance(piece, LeftOut) and piece.offset >= self.end:

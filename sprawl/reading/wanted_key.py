@@ -24,6 +24,8 @@ from sprawl_protocol.records import Record
 _KEY: Final = RecordPart.KEY
 _ID_BYTES: Final = 5
 """A byte 0, and an id of four bytes."""
+_MAX_SCANNED_FORMS: Final = 16
+"""Each form costs a scan of the piece. With more forms, it is cheaper to look up the key of every record."""
 
 
 class WantedKey:
@@ -32,7 +34,7 @@ class WantedKey:
     def __init__(self, typed: bytes, codecs: LoadedCodecs | None, forms: Collection[bytes] = ()) -> None:
         """`forms`: other bytes that are known to be this key."""
         self.typed: Final = typed
-        self._forms = (typed, *forms)
+        self._forms = frozenset((typed, *forms))
         self._unknown_schemas: set[SchemaId] = set()
         self._has_seen_plain_keys = False
         self._codecs = codecs
@@ -67,7 +69,7 @@ class WantedKey:
 
     def may_be_in(self, piece: BatchPiece) -> bool:
         """Returns False if no record of the piece has the key, without an object for each record."""
-        if piece.may_have(self._forms):
+        if len(self._forms) > _MAX_SCANNED_FORMS or piece.may_have(self._forms):
             return True
         if self._codecs is None:
             return False
@@ -89,7 +91,7 @@ class WantedKey:
         return False
 
     def is_key_of(self, record: Record) -> bool:
-        if record.key is None or record.key in self._forms:
+        if record.key is None or bytes(record.key) in self._forms:
             return record.key is not None
         try:
             framed = unframe(_KEY, bytes(record.key), headers_of(record))

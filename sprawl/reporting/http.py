@@ -16,6 +16,7 @@ import re
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from functools import partial
 from typing import Final, Protocol, cast
 
@@ -32,9 +33,7 @@ log = logging.getLogger("sprawl.observability.http")  # the released name
 MAX_CONNECTIONS: Final = 64
 """Limit of connections that wait for a request or for the rest of one."""
 MAX_ANSWERS: Final = 64
-"""Limit of requests that the service answers at the same time."""
-MAX_LONG_POLLS: Final = 1000
-"""Limit of further requests, which only wait for something to answer."""
+"""Limit of ordinary requests that the service answers concurrently. As many long requests may await their admission."""
 MAX_HEADER_BYTES: Final = 32 * 1024
 """As much as nginx takes. Cookies of other services on the same host come along, and often exceed 8 KiB."""
 MAX_BODY_BYTES: Final = 2 * 1024 * 1024
@@ -58,8 +57,9 @@ class HttpRequest:
     client_host: str = ""
     client_certificate: bytes | None = field(default=None, repr=False)
     """In DER; None if the client has shown none."""
-    begin_long_poll: Callable[[], bool] = field(default=lambda: True, repr=False, compare=False)
-    """Makes room for other requests while this one waits. Returns False if too many wait already."""
+    on_admitted: Callable[[], None] = field(default=lambda: None, repr=False, compare=False)
+    """Called when the budget for long requests has admitted this one. From then on, it does not count against
+    `MAX_ANSWERS`, and is cancelled as soon as the client disconnects."""
 
 
 class Service(Protocol):
@@ -75,6 +75,14 @@ def serve_to_all(path: str, headers: Mapping[str, str]) -> None:
     """Refuses no page."""
 
 
+class _Stage(Enum):
+    """The progress of the request that a connection is answering."""
+
+    ORDINARY = auto()
+    AWAITING_ADMISSION = auto()
+    ADMITTED = auto()
+
+
 class StatusServer:
     """Listens from `start` to `stop`. Creating a page must not block."""
 
@@ -86,10 +94,13 @@ class StatusServer:
         tls: ssl.SSLContext | None = None,
         *,
         refuse_page: Callable[[str, Mapping[str, str]], HttpPage | None] | None = None,
+        is_long: Callable[[str, str], bool] = lambda method, path: False,
     ) -> None:
-        """`refuse_page` returns the refusal of a request for a page, or None to serve the page."""
+        """`refuse_page` returns the refusal of a request for a page, or None to serve the page. `is_long` identifies
+        long requests before their authentication, so that even a burst of them leaves the ordinary slots free."""
         assert refuse_page is not None or not pages, "a server with pages must say who may read them"
         self.refuse_page = refuse_page or serve_to_all
+        self.is_long = is_long
         self._network = network
         self._tls = tls
         self.pages = pages
@@ -97,7 +108,6 @@ class StatusServer:
         self._listener: ListeningSocket | None = None
         self.connections: dict[_Connection, None] = {}
         """Ordered by waiting time: the connection that has waited longest for a request comes first."""
-        self.long_polls: set[_Connection] = set()
 
     async def start(
         self, host: str, port: int, first: Callable[[AcceptedSocket], Awaitable[None]] | None = None
@@ -128,9 +138,8 @@ class StatusServer:
             waiting[0].abort()
         self.connections[connection] = None
 
-    @property
-    def busy(self) -> bool:
-        return sum(connection.answering for connection in self.connections) - len(self.long_polls) >= MAX_ANSWERS
+    def is_full(self, stage: _Stage) -> bool:
+        return sum(connection.stage is stage for connection in self.connections) >= MAX_ANSWERS
 
 
 class _Connection(asyncio.Protocol):
@@ -148,6 +157,8 @@ class _Connection(asyncio.Protocol):
         self._with_body = True
         """False until a HEAD request is answered."""
         self._answering: asyncio.Task[None] | None = None
+        self.stage: _Stage | None = None
+        """None unless a request is being answered."""
         self._ended = False
         """True once no further request is answered."""
 
@@ -162,7 +173,6 @@ class _Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._server.connections.pop(self, None)
-        self._server.long_polls.discard(self)
         self._expect_nothing()
         self._transport = None
         if self._answering is not None:
@@ -172,11 +182,11 @@ class _Connection(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if self._ended:
             return
-        if self._answering is not None and self._transport is not None:
-            self._transport.pause_reading()  # the next request has come during a long poll
         if self._http.their_state is h11.IDLE and not data.isascii() and b"\n" not in self._http.trailing_data[0]:
             data = _with_encoded_target(data)
         self._http.receive_data(data)
+        if self.answering and self._transport is not None and len(self._http.trailing_data[0]) > MAX_HEADER_BYTES:
+            self._transport.pause_reading()  # the client pipelines requests behind a long one
         self._go_on()
         if self._receiving is not None:
             self._expect_request()  # the rest of its body, which may take long on a slow line
@@ -291,30 +301,30 @@ class _Connection(asyncio.Protocol):
 
     def _ask(self, request: h11.Request, body: bytearray) -> None:
         assert self._server.service is not None, "only the service takes bodies"
-        if self._server.busy:
+        method = request.method.decode("latin-1")
+        path, _, query = request.target.decode("latin-1").partition("?")
+        stage = _Stage.AWAITING_ADMISSION if self._server.is_long(method, path) else _Stage.ORDINARY
+        if self._server.is_full(stage):
             wait = (("Retry-After", "1"),)
             self._send(HttpPage(503, _TEXT, f"{MAX_ANSWERS} requests are in progress; try again\n".encode(), wait))
             return
-        path, _, query = request.target.decode("latin-1").partition("?")
         asked = HttpRequest(
-            request.method.decode("latin-1"),
+            method,
             path,
             query,
             _headers_of(request),
             bytes(body),
             self._client_host,
             self._client_certificate,
-            self._begin_long_poll,
+            self._on_admitted,
         )
-        self._answer_later(self._server.service.answer(asked))
+        self._answer_later(self._server.service.answer(asked), stage)
 
-    def _begin_long_poll(self) -> bool:
-        """Also reads from the connection again, so that the request is cancelled as soon as its client has gone."""
-        if self._transport is None or len(self._server.long_polls) >= MAX_LONG_POLLS:
-            return False
-        self._server.long_polls.add(self)
-        self._transport.resume_reading()
-        return True
+    def _on_admitted(self) -> None:
+        """Resumes reading, because a disconnect is only detected by a read."""
+        self.stage = _Stage.ADMITTED
+        if self._transport is not None and not self._transport.is_closing():
+            self._transport.resume_reading()
 
     def _answer_with_page(self, method: bytes, path: str) -> None:
         if method not in (b"GET", b"HEAD", b"OPTIONS"):  # HAProxy checks a server by OPTIONS unless told otherwise
@@ -331,9 +341,9 @@ class _Connection(asyncio.Protocol):
         if isinstance(page, HttpPage):
             self._send(page)
         else:
-            self._answer_later(page)
+            self._answer_later(page, _Stage.ORDINARY)
 
-    def _answer_later(self, page: Awaitable[HttpPage]) -> None:
+    def _answer_later(self, page: Awaitable[HttpPage], stage: _Stage) -> None:
         """Sends the page once it is complete. Reads no further requests until then."""
 
         async def answer() -> None:
@@ -343,7 +353,7 @@ class _Connection(asyncio.Protocol):
                 log.exception("status: request failed, answered with status 500")
                 made = HttpPage(500, _TEXT, b"internal error: see the log of this node\n")
             self._answering = None
-            self._server.long_polls.discard(self)
+            self.stage = None
             if self._transport is None or self._transport.is_closing():
                 return
             self._transport.resume_reading()
@@ -355,6 +365,7 @@ class _Connection(asyncio.Protocol):
         self._expect_nothing()
         if self._transport is not None:
             self._transport.pause_reading()
+        self.stage = stage
         self._answering = asyncio.ensure_future(answer())
 
     def _refuse(self, error: h11.RemoteProtocolError) -> None:

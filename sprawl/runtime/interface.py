@@ -17,6 +17,8 @@ Buffer = bytes | bytearray | memoryview
 P = TypeVar("P", bound=asyncio.BaseProtocol)
 R = TypeVar("R")
 
+LONG_REQUEST_THREADS: Final = 2
+
 
 class ListeningSocket(Protocol):
     @property
@@ -318,6 +320,10 @@ class Runtime(Protocol):
     async def in_disk_thread(self, work: Callable[[], R]) -> R:
         """Runs work that mostly waits for the disk. It has many threads of its own, because a disk serves many syncs
         with one flush, and a slow one must not hold up `in_thread`."""
+
+    async def in_long_request_thread(self, work: Callable[[], R]) -> R:
+        """Runs a step of a long request, on threads that Produce and Fetch never wait for. Only `LongRequestBudget`
+        calls this, because it divides the threads among users."""
 
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         """A program, without a shell; `given` is its standard input. Its exit code. Raises

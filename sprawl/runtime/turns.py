@@ -9,6 +9,7 @@ from __future__ import annotations
 import time
 from asyncio.tasks import sleep
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterable
+from contextvars import ContextVar
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
@@ -19,6 +20,11 @@ InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
 TURN: Final = 256
 """Items per turn: a millisecond or two for most loops."""
 _REST_SECONDS: Final = 0.00005
+_is_interrupted: Final[ContextVar[Callable[[], bool]]] = ContextVar("is_interrupted", default=lambda: False)
+
+
+class StepInterrupted(Exception):
+    """Ends work in a thread after its caller was cancelled."""
 
 
 async def without_thread(work: Callable[[], R]) -> R:
@@ -28,8 +34,20 @@ async def without_thread(work: Callable[[], R]) -> R:
 def rest() -> None:
     """Lets the event loop go on when called in another thread.
 
-    Python switches between busy threads only at its switch interval, and each event of the loop would wait so long."""
+    Python switches between busy threads only at its switch interval, and each event of the loop would wait so long.
+    Raises `StepInterrupted`, but only within `run_interruptibly`."""
     time.sleep(_REST_SECONDS)
+    if _is_interrupted.get()():
+        raise StepInterrupted
+
+
+def run_interruptibly(work: Callable[[], R], is_interrupted: Callable[[], bool]) -> R:
+    """Runs `work` in the current thread. Once `is_interrupted` returns True, its next call of `rest` ends it."""
+    token = _is_interrupted.set(is_interrupted)
+    try:
+        return work()
+    finally:
+        _is_interrupted.reset(token)
 
 
 async def in_turns(items: Iterable[T], size: int = TURN) -> AsyncIterator[T]:

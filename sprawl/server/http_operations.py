@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from sprawl.api.acls import AclRoutes, QuotaRoutes
@@ -100,4 +101,5 @@ def operations_of(
 ) -> Iterator[HttpOperation]:
     """The operations that need no logins. Raises `ConfigError`."""
     cluster = ClusterClient(services, routes, runtime, listeners.name)
-    return (operation for each in ROUTES for operation in each(cluster).operations())
+    operations = (operation for family in ROUTES for operation in family(cluster).operations())
+    return (replace(operation, budget=cluster.budget) for operation in operations)

@@ -154,6 +154,9 @@ class HttpServer:
         is_local = where is not None and where.host in LOOPBACK
         return refuse_misdirected_metrics(self._names, path, headers) if is_local else None
 
+    def is_long(self, method: str, path: str) -> bool:
+        return self.front is not None and self.front.is_long(method, path)
+
     def read_certificate(self) -> ssl.SSLContext | None:
         """Returns None if the server speaks plain text. Raises `ConfigError`."""
         if self._config.http is None or not self._config.http.encrypted:

@@ -284,7 +284,14 @@ class _NodeProcess:
         own = {**console_pages(runtime.files), **status, "/metrics/targets": http_server.scrape_targets}
         own.update(http_server.chart_pages())
         pages = with_prefix({**own, **http_server.stop_pages(self._ready)}, self._config.http_path_prefix)
-        server = StatusServer(runtime.network, pages, http_server.front, tls, refuse_page=http_server.refuse_page)
+        server = StatusServer(
+            runtime.network,
+            pages,
+            http_server.front,
+            tls,
+            refuse_page=http_server.refuse_page,
+            is_long=http_server.is_long,
+        )
         of_listeners = (self._config.for_listener(endpoint.name) for endpoint in self._config.endpoints)
         balancers = ProxyGate(proxy for listener in of_listeners for proxy in listener.sprawl_trusted_proxies)
         try:

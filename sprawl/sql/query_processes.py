@@ -9,52 +9,38 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from sprawl.runtime import Runtime, Worker
-from sprawl.sql.conversation import Conversation, QueryError
-from sprawl.sql.memory_share import RESERVED_BYTES, memory_share, queries_at_once
+from sprawl.sql.conversation import Conversation
+from sprawl.sql.memory_share import RESERVED_BYTES, memory_share
 
 _FUNCTION: Final = "sprawl.sql.query_process:QueryProcess"
 _IDLE_SECONDS: Final = 60.0
-_WAIT_SECONDS: Final = 30.0
 
 
 class QueryProcesses:
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
         self.memory_bytes = memory_share()
-        self._most = queries_at_once()
-        self._free = asyncio.Semaphore(self._most)
         self._idle: list[Worker] = []
         self._busy: set[Worker] = set()
         self._ending: asyncio.Task[None] | None = None
 
     @asynccontextmanager
     async def one(self) -> AsyncIterator[Conversation]:
-        """Yields a process that no other query has. Raises `QueryError` if there is none in time, `OSError`."""
+        """Yields a process that no other query has. The caller holds an SQL slot. Raises `OSError`."""
+        self._keep_idle()
+        worker = await self._next()
+        self._busy.add(worker)
+        conversation = Conversation(worker, self.memory_bytes)
         try:
-            async with asyncio.timeout(_WAIT_SECONDS):
-                await self._free.acquire()
-        except TimeoutError:
-            raise QueryError(
-                f"Other queries run on this node, which has room for {self._most}. Try again, or ask another node.",
-                is_limit=True,
-            ) from None
-        try:
-            self._keep_idle()
-            worker = await self._next()
-            self._busy.add(worker)
-            conversation = Conversation(worker, self.memory_bytes)
-            try:
-                yield conversation
-            finally:
-                self._busy.discard(worker)
-                if conversation.is_over:
-                    await worker.stop()
-                else:
-                    self._idle.append(worker)
-                    self._keep_idle()
-                    self._ending = asyncio.create_task(self._end_later(), name="end of idle queries")
+            yield conversation
         finally:
-            self._free.release()
+            self._busy.discard(worker)
+            if conversation.is_over:
+                await worker.stop()
+            else:
+                self._idle.append(worker)
+                self._keep_idle()
+                self._ending = asyncio.create_task(self._end_later(), name="end of idle queries")
 
     def _keep_idle(self) -> None:
         if self._ending is not None:

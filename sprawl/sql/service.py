@@ -6,11 +6,13 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from sprawl.quotas.long_requests import LongRequestBudget, WorkKind
 from sprawl.reading.quota import ReadQuota
 from sprawl.runtime import Runtime
 from sprawl.schemas.compiled import CompiledSchemas
+from sprawl.security.access import Requester
 from sprawl.sql.conversation import Conversation, QueryError
-from sprawl.sql.memory_share import record_bytes
+from sprawl.sql.memory_share import queries_at_once, record_bytes
 from sprawl.sql.messages import (
     ParsedQuery,
     ParseQuery,
@@ -50,6 +52,7 @@ class SqlService:
         self,
         cluster: NodeRequests,
         runtime: Runtime,
+        budget: LongRequestBudget,
         schemas: Callable[[], CompiledSchemas],
         tables: Callable[[], Awaitable[NodeTables | None]],
     ) -> None:
@@ -59,17 +62,25 @@ class SqlService:
         self._runtime = runtime
         self._schemas = schemas
         self._processes = QueryProcesses(runtime)
+        self._budget = budget
+        budget.slots[WorkKind.SQL].total = queries_at_once()
 
     async def answer(
-        self, query: str, access: TopicAccess, most_rows: int, most_records: int | None, quota: ReadQuota | None = None
+        self,
+        user: Requester,
+        query: str,
+        access: TopicAccess,
+        most_rows: int,
+        most_records: int | None,
+        quota: ReadQuota | None = None,
     ) -> QueryAnswer:
-        """Raises `QueryError`, `QuotaUsedUp`, and what `access` raises."""
+        """Raises `QueryError`, `QuotaUsedUp`, `ApiError`, and what `access` raises."""
         began = self._runtime.clock.monotonic()
         if asks_for_topics(query):
             query = list_of_topics(access.names())
         if quota is not None:
             await quota.admit()  # other queries need the process meanwhile
-        async with self._processes.one() as process:
+        async with self._budget.slot(WorkKind.SQL, user), self._processes.one() as process:
             schemas = self._schemas()
             file_bytes = record_bytes(self._processes.memory_bytes)
             sources = QuerySources(

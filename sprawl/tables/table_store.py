@@ -117,7 +117,7 @@ class TableDirectory:
     async def get(self, key: str) -> Content:
         with translated(self.url, key):
             try:
-                return await self._runtime.in_thread(lambda: self._files.read_bytes(f"{self._root}/{key}"))
+                return await self._runtime.in_disk_thread(lambda: self._files.read_bytes(f"{self._root}/{key}"))
             except FileNotFoundError:
                 raise NotFound(f"{key} in {self.url}") from None
 

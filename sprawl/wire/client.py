@@ -20,7 +20,7 @@ from typing import Final, TypeVar, cast
 from sprawl import __version__
 from sprawl.config.listeners import address
 from sprawl.runtime import Runtime
-from sprawl.runtime.resets import reset_connection
+from sprawl.runtime.resets import reset_connection, reset_on_close
 from sprawl_protocol.asking import AskedVersion, asked_version, correlation_id_of, frame_request
 from sprawl_protocol.errors import ErrorCode, ProtocolError, UnansweredError
 from sprawl_protocol.framing import FrameReader
@@ -217,6 +217,11 @@ class KafkaClient:
         """Closes at once, without sending the rest."""
         if self._protocol is not None:
             self._protocol.abort()
+
+    def reset_on_close(self) -> None:
+        """Makes the broker cancel pending requests if this process dies. After a regular close, it completes them."""
+        if self._protocol is not None:
+            self._protocol.reset_on_close()
 
     def limit_versions(self, highest: Mapping[int, int]) -> None:
         """Keeps to the APIs and versions of another broker, to which this one passes requests on."""
@@ -504,6 +509,10 @@ class _ClientProtocol(asyncio.BufferedProtocol):
         """A request that was given up must not arrive later: a late EndTxn would end the next transaction."""
         if self._transport is not None:
             reset_connection(self._transport)
+
+    def reset_on_close(self) -> None:
+        if self._transport is not None:
+            reset_on_close(self._transport)
 
     def _take(self, frame: Buffer) -> None:
         if not self._pending:

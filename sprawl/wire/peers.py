@@ -11,8 +11,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import itertools
 import ssl
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Final, TypeVar
 
@@ -51,6 +53,8 @@ REFUSED_COOL_DOWN: Final = 1.0
 _HANDSHAKE_VERSION: Final = 1
 _AUTHENTICATE_VERSION: Final = 2
 _LONGEST_REASON: Final = 300
+_CANCELLABLE: Final = "cancellable-"
+_IDLE_LANE_SECONDS: Final = 10.0
 
 
 class PeerRefusedError(NotConnectedError):
@@ -82,6 +86,9 @@ class PeerConnections:
         self._encryption = encryption
         self._given_up = given_up
         self._lanes: dict[tuple[int | Address, str], _Lane] = {}
+        self._lane_numbers = itertools.count()
+        self._idle_lanes: dict[str, asyncio.TimerHandle] = {}
+        """Cancellable lanes that await reuse, each with the timer that closes it."""
         self._closed = False
         self.on_failure: Callable[[int], None] = lambda _: None
         """Called with each node that has not answered a request."""
@@ -96,6 +103,28 @@ class PeerConnections:
         except ClientError:
             self.on_failure(node_id)
             raise
+
+    @contextmanager
+    def cancellable_lane(self) -> Iterator[str]:
+        """Yields a lane for the exclusive use of one long request, so that no other request waits behind it.
+
+        A cancellation resets the connection. Brokers of every release then cancel the request on their side.
+        """
+        if self._idle_lanes:
+            name, expiry = self._idle_lanes.popitem()
+            expiry.cancel()
+        else:
+            name = f"{_CANCELLABLE}{next(self._lane_numbers)}"
+        try:
+            yield name
+        except BaseException:
+            self.drop_lane(name)
+            raise
+        self._idle_lanes[name] = asyncio.get_running_loop().call_later(_IDLE_LANE_SECONDS, self._close_idle_lane, name)
+
+    def _close_idle_lane(self, name: str) -> None:
+        del self._idle_lanes[name]
+        self.drop_lane(name)
 
     async def client_of(self, node_id: int, lane: str) -> KafkaClient:
         """Returns the connection of a lane that has one user. Raises `ClientError`."""
@@ -152,6 +181,8 @@ class PeerConnections:
     async def close(self) -> None:
         """Closes all connections. Requests under way fail."""
         self._closed = True
+        while self._idle_lanes:
+            self._idle_lanes.popitem()[1].cancel()
         await asyncio.gather(*(lane.close() for lane in self._lanes.values()))
         self._lanes.clear()
 
@@ -161,7 +192,7 @@ class PeerConnections:
         found = self._lanes.get((to, name))
         if found is None:
             node_id = to if isinstance(to, int) else None
-            found = _Lane(self._runtime.clock, lambda address: self._connect(address, node_id))
+            found = _Lane(self._runtime.clock, lambda address: self._connect(address, node_id, name))
             self._lanes[to, name] = found
         return found
 
@@ -179,7 +210,7 @@ class PeerConnections:
 
     # -- one connection -------------------------------------------------------------------------------------------
 
-    async def _connect(self, address: Address, node_id: int | None) -> _PeerConnection:
+    async def _connect(self, address: Address, node_id: int | None, lane: str) -> _PeerConnection:
         """Raises `ClientError`."""
         tls = await self.tls_to(*address)
         client = KafkaClient(self._runtime, client_id=f"node-{self._me.node_id}", timeout=CONNECT_SECONDS, tls=tls)
@@ -205,6 +236,8 @@ class PeerConnections:
             if self._encryption is not None and not client.answered:
                 self._encryption.note_misunderstood(*address, with_tls=tls is not None)
             raise
+        if lane.startswith(_CANCELLABLE):
+            client.reset_on_close()
         return found[0]
 
     async def _authenticate(self, client: KafkaClient, host: str, node_id: int | None) -> _PeerConnection:

@@ -46,3 +46,18 @@ async def test_file_that_is_renamed_twice_is_found():
 async def test_unreadable_file_is_named(content):
     _, (gap,) = await searched([], {"a": content})
     assert "a cannot be read" in gap
+
+
+async def test_a_highly_compressed_batch_is_searched_in_small_steps():
+    steps = []
+
+    async def in_thread(step):
+        steps.append(step)
+        return step()
+
+    reader = RecordReader("t", mask=None, quota=None, in_thread=in_thread)
+    findings = KeyFindings(1, reader, StoredKeyQuery("t", b"k", [], 1))
+    batch = build_batch([Record(offset, 0, b"k", bytes(100_000)) for offset in range(200)], compression=Codec.ZSTD)
+    await findings.search_batches(SearchedFile("disk", 0, "a"), batch)
+    assert [values.records for values in findings.result().values] == [200]
+    assert len(steps) >= 20, "a step decompresses at most about 1 MiB"

@@ -256,35 +256,6 @@ async def test_pages_are_served_while_the_service_has_all_it_may_have() -> None:
             writer.close()
 
 
-async def test_long_polls_leave_room_for_other_requests_and_end_with_their_clients(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(http, "MAX_ANSWERS", 1)
-    monkeypatch.setattr(http, "MAX_LONG_POLLS", 2)
-    events: asyncio.Queue[str] = asyncio.Queue()
-
-    async def answer(request: HttpRequest) -> HttpPage:
-        if request.begin_long_poll():
-            events.put_nowait("waits")
-            try:
-                await asyncio.Event().wait()
-            finally:
-                events.put_nowait("ended")
-        return HttpPage(429, "text/plain", b"")
-
-    async with asyncio.timeout(30), echoing() as (echo, port):
-        monkeypatch.setattr(echo, "answer", answer)
-        writers = []
-        for _ in range(2):
-            writers.append((await asyncio.open_connection("127.0.0.1", port))[1])
-            writers[-1].write(post(b"x"))
-            assert await events.get() == "waits"
-        assert (await talk(port, post(b"x"))).startswith(b"HTTP/1.1 429")
-        for writer in writers:
-            writer.close()
-            assert await events.get() == "ended"
-
-
 async def test_letters_in_a_url_need_no_encoding() -> None:
     async with echoing() as (_, port):
         once = "GET /v1/echo/grün?x=größe HTTP/1.1\r\nHost: x\r\n"

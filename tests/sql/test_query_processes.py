@@ -103,27 +103,6 @@ async def test_a_query_whose_author_has_gone_ends_its_process() -> None:
     await processes.stop()
 
 
-async def test_a_third_query_waits_for_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query_processes, "_WAIT_SECONDS", 0.01)
-    monkeypatch.setattr(query_processes, "queries_at_once", lambda: 2)
-    processes = QueryProcesses(cast(Any, FakeRuntime()))
-    leave = asyncio.Event()
-
-    async def hold() -> Conversation:
-        async with processes.one() as process:
-            await leave.wait()
-            return process
-
-    held = [asyncio.create_task(hold()) for _ in range(2)]
-    await asyncio.sleep(0)
-    with pytest.raises(QueryError, match="has room for 2"):
-        await asked(processes)
-    leave.set()
-    await asyncio.gather(*held)
-    await asked(processes)
-    await processes.stop()
-
-
 def in_small_container():
     """Runs in the process of a query."""
     query_process.memory_share = lambda: SMALL

@@ -37,6 +37,7 @@ from sprawl.metadata.link_settings import LinkSettings, link_settings, stored_li
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.tasks import cancel_all
+from sprawl.runtime.turns import InThread
 from sprawl_protocol.errors import ApiError
 
 log = logging.getLogger(__name__)
@@ -91,7 +92,9 @@ class LinkVerifier:
         secrets: LinkSecrets,
         nodes: BrokerRequests,
         ask_node: Callable[[str, int, Sequence[RecordRange]], Awaitable[NodeFindings]],
+        in_thread: InThread,
     ) -> None:
+        self._in_thread = in_thread
         self._quorum = quorum
         self._controller = controller
         self._runtime = runtime
@@ -201,7 +204,7 @@ class LinkVerifier:
     async def _source(self, name: str) -> AsyncIterator[SourceCluster]:
         """Raises `ApiError`."""
         settings = LinkSettings.of(self._secrets.open(stored_link(self._quorum.image, name)))
-        source = SourceCluster(name, settings, self._runtime, lambda: self._quorum.image)
+        source = SourceCluster(name, settings, self._runtime, lambda: self._quorum.image, self._in_thread)
         try:
             yield source
         finally:
@@ -209,4 +212,5 @@ class LinkVerifier:
 
     async def _state(self, name: str) -> _LinkState:
         """Raises `ApiError`."""
-        return await self._runtime.in_thread(partial(_LinkState.of, self._quorum.image, name))
+        state: _LinkState = await self._in_thread(partial(_LinkState.of, self._quorum.image, name))
+        return state

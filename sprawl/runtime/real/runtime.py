@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from sprawl.runtime.clock import Clock
-from sprawl.runtime.interface import KeyValueStore, SmallState, Worker
+from sprawl.runtime.interface import LONG_REQUEST_THREADS, KeyValueStore, SmallState, Worker
 from sprawl.runtime.real.directories import RealFileSystem
 from sprawl.runtime.real.kernel_syncs import KernelSyncs
 from sprawl.runtime.real.network import RealNetwork
@@ -45,6 +45,7 @@ class RealRuntime:
         self._readers = WorkThreads(4, "sprawl-read")
         self._workers = WorkThreads(2, "sprawl-work")
         self._disk_workers = WorkThreads(32, "sprawl-disk")
+        self._long_request_workers = WorkThreads(LONG_REQUEST_THREADS, "sprawl-long")
         self._stores: StoreMemory | None = None
         self.clock = RealClock()
         self.rng = random.Random()  # noqa: S311 - jitter and choices
@@ -79,6 +80,9 @@ class RealRuntime:
     async def in_disk_thread(self, work: Callable[[], R]) -> R:
         return await self._disk_workers.run(work)
 
+    async def in_long_request_thread(self, work: Callable[[], R]) -> R:
+        return await self._long_request_workers.run(work)
+
     async def run_command(self, arguments: Sequence[str], given: bytes, timeout: float) -> int:
         """Runs a command of the operator without a shell, and with a time limit.
 
@@ -103,6 +107,7 @@ class RealRuntime:
 
     def close(self) -> None:
         """Waits for the present work of the threads, then ends them."""
+        self._long_request_workers.close()
         for pool in (self._workers, self._disk_workers, self._readers, self._syncers, self._kernel):
             pool.close()
 
