@@ -64,6 +64,9 @@ Watch = Annotated[
     float | None,
     Option("--watch", "-w", help="Repeat the output at this interval in seconds.", metavar="SECONDS", min=0.1),
 ]
+DropProtection = Annotated[
+    bool, Option("--drop-protection", help="Proceed even if masks or ACLs protect the new topic name less.")
+]
 Yes = Annotated[
     bool,
     Option("--yes/--dry-run", "-y", "--execute", help="Carry out the plan. Without it, only show the plan."),

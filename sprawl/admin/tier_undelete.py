@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
 from operator import attrgetter
 from pathlib import Path
 
 from sprawl.admin.kafka_logs import KafkaPartition
+from sprawl.admin.session import connected
+from sprawl.admin.target import Target
 from sprawl.objects.store import ObjectStore
-from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, ClusterRefusedError
+from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, UNREACHABLE, ClusterRefusedError
+from sprawl.operations.renaming import check_new_name
+from sprawl.security.name_protection import OVERRIDE
 from sprawl.storage.segment import file_name
 from sprawl.tiers.trash import TrashNote
 from sprawl.tiers.trash_reading import trashed_batches
@@ -40,6 +45,37 @@ def notes_of_topic(
             f"several topics had the name {topic}: name one of the ids {', '.join(ids)}", CONFLICT
         )
     return wanted
+
+
+def check_protection(
+    target: Target, notes: Collection[TrashNote], name: str, *, drop_protection: bool, is_plan: bool
+) -> list[str]:
+    """Returns warnings. Raises `ClusterRefusedError` if the records would lose masks or ACLs under the new `name`.
+
+    A plan also works without a cluster, because the bucket may be that of a lost one."""
+    former_names = sorted({note.topic for note in notes if note.topic})
+    if not former_names and not drop_protection:
+        raise ClusterRefusedError(
+            "The trash does not record the name of this topic, so its masks and ACLs are unknown. "
+            f"Protect {name} as required, then add {OVERRIDE}."
+        )
+
+    async def check() -> list[str]:
+        session = await connected(target)
+        try:
+            warnings = []
+            for former in former_names:
+                warnings += await check_new_name(session, former, name, drop_protection=drop_protection)
+            return warnings
+        finally:
+            await session.close()
+
+    try:
+        return asyncio.run(check())
+    except ClusterRefusedError as error:
+        if is_plan and error.exit_code == UNREACHABLE:
+            return [f"masks and ACLs were not checked, because the cluster is unreachable: {error}"]
+        raise
 
 
 def offsets_in(notes: Iterable[TrashNote]) -> dict[int, list[range]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET
+
 from sprawl.api.declarations import ApiCall, HttpRoutes, route
 from sprawl.contract.calls import NoQuery
 from sprawl.contract.deleted_topics import (
@@ -27,7 +29,7 @@ class DeletedTopicRoutes(HttpRoutes):
     @route("POST", "/v1/deleted-topics/{topic}/undelete", problems=(404, 409, 422, 501))
     async def undelete_topic(self, call: ApiCall, topic: str, body: UndeleteOptions) -> UndeletedTopic:
         """Bring back the deleted topic with this name or id: its records, its settings and the offsets of groups."""
-        query = UndeleteQuery(topic, body.name or None, body.plan, body.replace)
+        query = UndeleteQuery(topic, body.name or None, body.plan, body.replace, body.drop_protection or UNSET)
         return await self._cluster.calls.ask_controller(UNDELETE_TOPIC, query, call.caller)
 
     @route("DELETE", "/v1/deleted-topics/{topic}", problems=(404, 409))

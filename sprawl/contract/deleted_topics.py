@@ -35,6 +35,7 @@ class UndeleteOptions(Struct, omit_defaults=True):
     name: Annotated[str, "Default: the former name.", Spec(1, 249)] = ""
     replace: Annotated[bool, "Deletes a topic that has the name, and keeps it among the deleted ones."] = False
     plan: OnlyPlan = False
+    drop_protection: Annotated[bool, "Proceeds even if masks or ACLs protect the new name less."] = False
 
 
 class UndeletedTopic(FormerTopic):
@@ -51,6 +52,7 @@ class UndeleteQuery(OneTopic):
     new_name: str | None = None
     plan: bool = False
     replace: bool | None = None
+    drop_protection: Omittable[bool] = UNSET
 
 
 class KeptLogsQuery(Struct):

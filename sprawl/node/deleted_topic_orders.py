@@ -62,6 +62,7 @@ from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Runtime
 from sprawl.runtime.turns import in_turns
 from sprawl.security.access import CLUSTER, Authorizer, Operation, Requester, check_access, may_see_topic, topic
+from sprawl.security.name_protection import NameProtection, ProtectionLoss, explain_losses
 from sprawl.wire.client import ClientError
 from sprawl_protocol.errors import ApiError, ErrorCode
 
@@ -138,6 +139,9 @@ class DeletedTopicOrders:
         image = self._quorum.image
         check_may_return(image, deleted, name)
         replaced = self._to_replace(requester, self._controller.ground(), deleted, wanted)
+        losses = self._protection_losses(requester, deleted.name, name)
+        if losses and not query.drop_protection:
+            raise ApiError(ErrorCode.POLICY_VIOLATION, explain_losses(deleted.name, name, losses))
         if query.plan:
             holdings = _holdings(await self._ask_nodes(image, deleted.id), deleted.id)
             undelete(self._controller.ground(), deleted, wanted, holdings, self._runtime.clock.agreed_ms())
@@ -150,6 +154,7 @@ class DeletedTopicOrders:
                 requester, "topics-undeleted", [name if name == deleted.name else f"{deleted.name} as {name}"]
             )
         warnings = _warnings(replaced) + admit_again(self._controller.ground(), deleted, name).report
+        warnings += [loss.description for loss in losses]
         replaced_id = UNSET if replaced is None else replaced.id
         return UndeletedTopic(name, deleted.id, deleted.partition_count, deleted.deleted_ms, warnings, replaced_id)
 
@@ -166,6 +171,26 @@ class DeletedTopicOrders:
         sees_unmasked = self._authorizer.authorize(requester, Operation.ALTER, topic(name), quiet=True)
         if any(mask.is_in(deleted.name) and (sees_unmasked or not mask.is_in(name)) for mask in masks):
             check_access(self._authorizer, requester, Operation.ALTER, topic(deleted.name))  # the name lifts the mask
+
+    def _protection_losses(self, requester: Requester, old: str, new: str) -> list[ProtectionLoss]:
+        """Lists rules only as far as the requester may describe them."""
+
+        def may(operation: Operation) -> bool:
+            return self._authorizer.authorize(requester, operation, CLUSTER, quiet=True)
+
+        if old == new:
+            return []
+        ground = self._controller.ground()
+        acls = list(ground.image.security.acls.values()) if ground.broker.has_authorizer else []
+        protection = NameProtection(
+            ground.broker.sprawl_masked_fields, acls, ground.broker.allow_everyone_if_no_acl_found
+        )
+        mask_losses, acl_losses = protection.mask_losses(old, new), protection.acl_losses(old, new)
+        if not may(Operation.DESCRIBE_CONFIGS):
+            mask_losses = [ProtectionLoss(loss.description) for loss in mask_losses]
+        if acl_losses and not may(Operation.DESCRIBE):
+            acl_losses = [ProtectionLoss(f"ACLs restrict {old} more than {new}")]
+        return mask_losses + acl_losses
 
     def _check_may_delete(self, requester: Requester, name: str) -> None:
         if not self._authorizer.authorize(requester, Operation.DELETE, CLUSTER, quiet=True):

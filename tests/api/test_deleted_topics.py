@@ -146,7 +146,11 @@ async def test_undeleting_takes_rights_on_both_names(tmp_path: Path) -> None:
             await api.allow("User:ANONYMOUS", name, right)
             assert (await undelete(api, "orders", name="copy"))[0] == 403
         await api.allow("User:ANONYMOUS", "orders", "alter")
-        assert (await undelete(api, "orders", name="copy"))[0] == 200
+        status, problem = await undelete(api, "orders", name="copy")
+        assert status == 422
+        assert "the mask of value.card would no longer apply" in problem["detail"]
+        status, topic = await undelete(api, "orders", name="copy", drop_protection=True)
+        assert (status, topic["warnings"]) == (200, ["the mask of value.card would no longer apply"])
 
 
 async def test_offsets_survive_a_coordinator_that_missed_the_deletion(tmp_path: Path, monkeypatch) -> None:

@@ -13,6 +13,7 @@ from sprawl.admin.kafka_logs import look_into
 from sprawl.admin.options import (
     LOCAL,
     Bootstrap,
+    DropProtection,
     OutputOption,
     Timeout,
     byte_progress,
@@ -25,6 +26,7 @@ from sprawl.admin.session import run
 from sprawl.admin.topic_import import LEFT_OUT, ImportRequest, commit_offsets, examined, imported, offsets_in
 from sprawl.contract.local_commands import ImportedPartition
 from sprawl.operations.errors import USAGE, ClusterRefusedError
+from sprawl.operations.renaming import check_new_name
 
 if TYPE_CHECKING:
     from sprawl.admin.session import Session
@@ -70,6 +72,7 @@ def topic_import(
     skip_existing: Annotated[
         bool, Option("--skip-existing", help="Leave out topics that have other records already.")
     ] = False,
+    drop_protection: DropProtection = False,
     yes: Annotated[bool, Option("--yes", "-y", "--execute", help="Import the records.")] = False,
     dry_run: Annotated[bool, Option("--dry-run", help="Only show the plan, as without --yes.")] = False,
     bootstrap: Bootstrap = LOCAL,
@@ -101,6 +104,12 @@ def topic_import(
 
     async def work(session: Session) -> tuple[list[ImportedPartition], list[str]]:
         """Returns a row for each partition, and the groups that continue in this cluster."""
+        if to is not None and sources:  # the former name is usually that of another cluster, so unknown rules only warn
+            former = sources[0].kafka.topic
+            for warning in await check_new_name(
+                session, former, to, drop_protection=drop_protection, may_be_unknown=True
+            ):
+                click.echo(f"warning: {warning}", err=True)
         rows = await imported(session, sources, request, lambda size: update(advance=size), execute=yes)
         left_out = {row.topic for row in rows if row.state == LEFT_OUT}
         taken = {old: new for old, new in places.items() if new[0] not in left_out}

@@ -12,6 +12,7 @@ import click
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail_by
 from sprawl.admin.options import (
+    DropProtection,
     NodeTarget,
     OutputOption,
     Watch,
@@ -155,6 +156,7 @@ def tier_undelete(
     ] = "",
     reason: Annotated[TrashReason | None, Option("--reason", help="Only segments with this reason.")] = None,
     from_: _From = "",
+    drop_protection: DropProtection = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -165,7 +167,7 @@ def tier_undelete(
     Example: `sprawl-admin tier undelete orders --from s3://bucket/prefix --yes`
     """
     from sprawl.admin.tier_access import in_store
-    from sprawl.admin.tier_undelete import download, notes_of_topic, offsets_in
+    from sprawl.admin.tier_undelete import check_protection, download, notes_of_topic, offsets_in
     from sprawl.admin.topic_import import ImportRequest, examined, imported
     from sprawl.tiers.trash_reading import read_trash, trash_rows
 
@@ -176,6 +178,8 @@ def tier_undelete(
         notes = notes_of_topic(in_store(url, lambda store, _: read_trash(store)), topic, indexes, reason)
         show_rows(trash_rows(notes), output)
         click.echo("Records that were deleted in the last two minutes may not be in the trash yet.", err=True)
+        for warning in check_protection(where, notes, name, drop_protection=drop_protection, is_plan=not yes):
+            click.echo(f"warning: {warning}", err=True)
         if not yes:
             click.echo(f"nothing was changed; --yes copies these records to the topic {name}", err=True)
             return

@@ -13,6 +13,7 @@ from sprawl.admin import completion
 from sprawl.admin.declarations import Argument, CommandSet, Option
 from sprawl.admin.errors import CommandExit, fail
 from sprawl.admin.options import (
+    DropProtection,
     DryRun,
     NodeTarget,
     OutputOption,
@@ -176,6 +177,7 @@ def topic_undelete(
     replace: Annotated[
         bool, Option("--replace", help="Delete a topic that has the name, and keep it for `topic undelete`.")
     ] = False,
+    drop_protection: DropProtection = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -184,7 +186,8 @@ def topic_undelete(
     Example: `sprawl-admin topic undelete orders --as orders-old --yes`
     """
     path = f"{DELETED_TOPICS}/{quote(name, safe='')}/undelete"
-    topic = ask(where, "POST", path, UndeleteOptions(new_name, replace, plan=not yes), answer=UndeletedTopic)
+    options = UndeleteOptions(new_name, replace, plan=not yes, drop_protection=drop_protection)
+    topic = ask(where, "POST", path, options, answer=UndeletedTopic)
     cells = {"name": topic.name, "id": topic.id, "partitions": topic.partitions, "deleted": utc(topic.deleted)}
     show_one(topic, output, columns=lambda _: cells)
     for warning in topic.warnings:
