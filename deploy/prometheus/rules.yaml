@@ -31,6 +31,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "no node is the active controller, so metadata cannot change: start voters until a majority runs"
+      - alert: SprawlControllerStalled
+        expr: >-
+          sprawl_quorum_commit_delay_seconds > 10
+        for: 0s
+        labels: {severity: critical}
+        annotations:
+          summary: "controller {{ $labels.instance }} has stopped committing metadata changes: check the voters' disks, then restart it"
       - alert: SprawlNotStarted
         expr: >-
           sprawl_starting > 0

@@ -8,6 +8,7 @@ from typing import Final
 from sprawl.alerts.rule import AlertKind, Conditions, WatchedNode
 from sprawl.contract.alerts import Alert
 from sprawl.contract.diagnosis import THIS_NODE, WHOLE_CLUSTER, DoctorCheck, Level, Subject
+from sprawl.raft.quorum import STALL_SECONDS
 from sprawl.reporting.alerts import ActiveCondition
 from sprawl.runtime.durations import duration_text
 
@@ -84,6 +85,25 @@ def no_controller(watch: WatchedNode) -> Conditions:
     if len(watch.services.quorum.voters) == 1:
         step = "start the only voter. If it is this node, check its disk or, without one, its object store"
     yield ActiveCondition(THIS_NODE, seconds, cause, step)
+
+
+@AlertKind(
+    "SprawlControllerStalled",
+    Level.CRITICAL,
+    expr=f"sprawl_quorum_commit_delay_seconds > {STALL_SECONDS}",
+    summary="controller $instance has stopped committing metadata changes: check the voters' disks, then restart it",
+    check=DoctorCheck.CONTROLLER,
+)
+def controller_stalled(watch: WatchedNode) -> Conditions:
+    """A metadata change has waited for more than ten seconds, so the cluster cannot create topics or replace failed
+    leaders. The controller's `/readyz` returns 503. The usual cause is a hung disk on a majority of the voters, which
+    `sprawl-admin quorum describe` shows as lag. If the disks are healthy, restart the controller and report a bug."""
+    quorum = watch.services.quorum
+    if quorum.is_stalled:
+        cause = f"controller {quorum.node_id} has not committed a change for {duration_text(quorum.commit_delay)}"
+        step = "check the disks of the voters, and restart the controller if they are healthy"
+        subject = Subject.broker(quorum.node_id)
+        yield ActiveCondition(subject, quorum.commit_delay, cause, step, "sprawl-admin quorum describe")
 
 
 @AlertKind(

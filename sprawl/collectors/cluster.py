@@ -54,6 +54,11 @@ class ClusterMetrics:
         registry.table("kafka_topic_partitions", "Partitions of a topic.", ("topic",), self._rows(_topic_partitions))
         registry.gauge("sprawl_quorum_voters", "Voters of the metadata quorum.", lambda: len(self._quorum.voters))
         registry.gauge("sprawl_quorum_margin", "Voters that may fail before metadata cannot change.", self.margin)
+        registry.gauge(
+            "sprawl_quorum_commit_delay_seconds",
+            "Age of the oldest uncommitted metadata change. (On the controller; 0 elsewhere.)",
+            lambda: quorum.commit_delay,
+        )
         raft = "kafka_server_raftmetrics_"
         registry.gauge(f"{raft}current_epoch", "The quorum's epoch.", lambda: quorum.epoch)
         registry.gauge(

@@ -52,6 +52,7 @@ from sprawl.metadata.records import (
 )
 from sprawl.metadata.security_image import token_record
 from sprawl.metadata.settings import LEADERSHIP_SETTINGS, ClusterSettings
+from sprawl.raft.proposals import encode_proposal
 from sprawl.raft.quorum import MetadataQuorum
 from sprawl.runtime import Clock, Runtime
 from sprawl.runtime.turns import in_turns
@@ -341,6 +342,7 @@ class Controller:
             try:
                 records = decide(before, request)
                 if validate_only:
+                    encode_proposal(records)
                     after = apply(before, records, offset=before.offset + len(records))
                 else:
                     under_way[number] = self._quorum.propose(records)

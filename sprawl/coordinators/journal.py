@@ -27,6 +27,7 @@ from sprawl.internal_topics.keyed_log import KeyedLog, KeyValue, TransactionalPr
 from sprawl.partitions.transaction_verification import TransactionSupport
 from sprawl.partitions.waiting import Commit
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.unencodable import UnencodableError
 
 log: Final = logging.getLogger(__name__)
 
@@ -85,7 +86,7 @@ class CoordinatorJournal:
         self._at_once: _JournalEntry | None = None
         """The entry that was appended without the task, until it is committed."""
         self._bug: Exception | None = None
-        """Raised by the callback of such an entry. The task fails with it."""
+        """Raised by the append or the callback of such an entry. The task fails with it."""
         self._closed: ApiError | None = None
         self._grown = 0
         self._last_snapshot_size = 0
@@ -147,6 +148,16 @@ class CoordinatorJournal:
         """Calls `done` once the records are committed, or with the error for the client."""
         self._put(_JournalEntry(records, done, _size(records)))
 
+    def write_encoded(self, encode: Callable[[], KeyValue], done: Done) -> None:
+        """As `write`, for a decision that `done` must confirm or revert. An `UnencodableError` goes to `done`, too."""
+        try:
+            record = encode()
+        except UnencodableError as error:
+            rejection = error
+            self.write((), lambda _: done(rejection))
+        else:
+            self.write([record], done)
+
     def write_built(self, build: Build, done: Done) -> None:
         """As `write`, but builds the records after all earlier entries are applied. An `ApiError` raised by `build`
         goes to `done`."""
@@ -175,10 +186,13 @@ class CoordinatorJournal:
             self._wake.set()
 
     def _append_at_once(self, entry: _JournalEntry, may_finish: bool) -> bool:
-        """Returns False if the log refuses the entry. The task will find out why."""
+        """Returns False if the append fails. The task then handles the entry."""
         try:
             commit = self._log.put(self.partition, entry.records, self.epoch, write=may_finish)
         except ApiError:
+            return False
+        except Exception as bug:  # noqa: BLE001 - `run` raises it, so that the coordinator reloads its state
+            self._bug = bug
             return False
         self._at_once = entry
         if commit.settled and not may_finish:
@@ -323,8 +337,8 @@ class CoordinatorJournal:
         self._grown = 0
 
     async def _continue_snapshot(self, snapshot: Iterator[Sequence[KeyValue]]) -> None:
-        chunk = next(snapshot, None)
         try:
+            chunk = next(snapshot, None)
             if chunk is not None:
                 await self._log.put(self.partition, chunk, self.epoch).wait()
                 self._snapshot_size += _size(chunk)

@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import lru_cache, partial
+from itertools import count
 from typing import Final, Generic
 
 from sprawl.coordinators.journal import CoordinatorJournal, client_error
@@ -112,9 +113,9 @@ class LedPartitions(Generic[ShardT]):
         if former is not None:
             former.cancel()
             await asyncio.wait({former})
-        while True:
+        for attempt in count():
             try:
-                await led.run()
+                await led.run(is_reload=attempt > 0)
             except Exception:
                 # A bug in one group or transaction must not end the service of all others in the partition.
                 log.exception("%s: coordinator failed, reloading its state from the log", led.name)
@@ -124,8 +125,8 @@ class LedPartitions(Generic[ShardT]):
 
     def partition_of(self, key: str) -> int | None:
         """Returns None while the topic does not exist."""
-        count = self._partition_count()
-        return None if count is None else partition_of(key, count)
+        partitions = self._partition_count()
+        return None if partitions is None else partition_of(key, partitions)
 
     def shard_of(self, key: str) -> ShardT:
         """Returns the shard that coordinates the key. Raises `ApiError`."""
@@ -260,14 +261,14 @@ class LedPartition(Generic[ShardT]):
         self.shard: ShardT | None = None
         """None while the partition is loading."""
 
-    async def run(self) -> None:
-        """Loads the partition, then serves it until cancelled."""
+    async def run(self, *, is_reload: bool) -> None:
+        """Loads the partition, then serves it until cancelled. `is_reload`: an earlier run in this epoch has failed."""
         journal = CoordinatorJournal(
             self._log, self._settings.topic, self.partition, self.epoch, self._settings.snapshot_bytes
         )
         shard: ShardT | None = None
         try:
-            shard, size = await self._load(journal)
+            shard, size = await self._load(journal, is_reload=is_reload)
             await shard.loaded()
             self.shard = shard
             await journal.run(shard.snapshot, size)
@@ -280,11 +281,13 @@ class LedPartition(Generic[ShardT]):
                 shard.end(error)
             journal.close(error)
 
-    async def _load(self, journal: CoordinatorJournal) -> tuple[ShardT, int]:
+    async def _load(self, journal: CoordinatorJournal, *, is_reload: bool) -> tuple[ShardT, int]:
         """Returns the shard and the size of its records. Retries until the partition can be read."""
         while True:
             shard, size, unknown, work = self._make_shard(journal), 0, 0, 0
             try:
+                if is_reload:
+                    await self._log.until_committed(self.partition)  # the failed run's last appends may be in flight
                 async for record in self._log.read_all(self.partition):
                     length = len(record.key) + len(record.value or b"")
                     size += length

@@ -573,7 +573,7 @@ class GroupCoordinatorShard:
                 future.set_result(answer)
         for write in decisions.writes:
             record = GroupRecord(group.group_id, write.group)
-            self._journal.write([encode(record)], partial(self._group_written, group, write.id))
+            self._journal.write_encoded(partial(encode, record), partial(self._group_written, group, write.id))
         self._arm(group)
         self._shard.forget_if_blank(group.group_id)
 

@@ -28,6 +28,7 @@ from sprawl.internal_topics.keyed_log import KeyValue
 from sprawl.metadata.image import MetadataImage
 from sprawl.runtime import Runtime
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.unencodable import UnencodableError
 
 log: Final = logging.getLogger(__name__)
 
@@ -150,6 +151,9 @@ class HeartbeatGroups(Generic[H]):
         self._unwritten[group_id] -= 1
         if not self._unwritten[group_id]:
             del self._unwritten[group_id]
+        if isinstance(error, UnencodableError) and len(waiting.requests) > 1:
+            message = f"a concurrent request of group {group_id!r} cannot be stored: retry"
+            error = ApiError(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, message)  # only a request alone is to blame
         if waiting.draft is not None:
             if error is None:
                 self._keep(group_id, waiting.draft)

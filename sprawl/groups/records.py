@@ -39,6 +39,7 @@ from sprawl_protocol.message import (
     uuid,
 )
 from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.unencodable import rejects_unencodable
 
 T = TypeVar("T")
 TOPIC: Final = "__consumer_offsets"
@@ -162,6 +163,7 @@ _OFFSET_VALUE_WITH_EXPIRY: Final = 1
 _GROUP_VALUE_WRITTEN: Final = 3
 
 
+@rejects_unencodable
 def encode(record: GroupsRecord) -> KeyValue:
     if isinstance(record, OffsetRecord):
         make_key = _remembered_offset_key if len(record.group_id) <= _LONGEST_REMEMBERED else _offset_key

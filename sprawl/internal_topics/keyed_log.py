@@ -150,6 +150,14 @@ class KeyedLog:
         await source.until_established()
         return source.log.log_start_offset
 
+    async def until_committed(self, partition: int) -> None:
+        """Waits until all records that are in the log now are committed. Raises `ApiError`."""
+        source = self._partition(partition)
+        source.replica.refuse_unless_leading()
+        last = Commit(source.log.log_end_offset - 1)
+        source.replica.settle_when_safe(last, all_replicas=True)
+        await last.wait()
+
     async def read_all(self, partition: int) -> AsyncIterator[KeyedRecord]:
         """Yields all committed records and transaction markers, oldest first. Waits until the high watermark is known.
 

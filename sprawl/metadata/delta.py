@@ -63,6 +63,27 @@ def apply(
     return delta.finish(offset, image.epoch if epoch is None else epoch)
 
 
+def apply_consistent(
+    image: MetadataImage, records: Iterable[MetadataRecord], *, offset: int, epoch: int
+) -> tuple[MetadataImage, list[MetadataRecord]]:
+    """Applies the records that are consistent with the image. Returns the next image and the skipped records."""
+    delta = _Delta(image)
+    skipped: list[MetadataRecord] = []
+    duplicates: set[tuple[int, str]] = set()
+    """Topics that were created a second time. The new settings must not change the existing topic."""
+    for record in records:
+        if isinstance(record, ConfigRecord) and (record.resource_type, record.resource_name) in duplicates:
+            skipped.append(record)
+            continue
+        try:
+            _APPLY.get(type(record), _Delta.security)(delta, record)
+        except DeltaError:
+            skipped.append(record)
+            if isinstance(record, TopicRecord):
+                duplicates.add((ConfigKind.TOPIC, record.name))
+    return delta.finish(offset, epoch), skipped
+
+
 def metric_name(topic: str) -> str:
     """The name a topic has in metrics, where '.' cannot be told from '_'."""
     return topic.replace(".", "_")

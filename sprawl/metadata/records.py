@@ -19,6 +19,7 @@ from uuid import UUID
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import (
+    StoredRecord,
     Struct,
     array,
     binary,
@@ -42,6 +43,7 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of
+from sprawl_protocol.unencodable import rejects_unencodable
 
 FRAME_VERSION: Final = 1
 NO_CHANGE: Final = -2
@@ -58,6 +60,8 @@ _CONTROL_TYPES: Final[dict[int, type[Control]]] = {
 _TYPE_OF: Final = {kind: number for number, kind in _CONTROL_TYPES.items()}
 _KEY: Final = struct.Struct(">hh")
 _VERSION: Final = struct.Struct(">h")
+EncodedRecord = tuple[bytes | None, bytes]
+"""Key and value. Only control records have a key."""
 MAX_BATCH_BYTES: Final = 64 * 1024 * 1024
 """Limit of the decompressed size of a batch. Sprawl writes batches uncompressed."""
 
@@ -74,7 +78,7 @@ RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
 """All kinds of records, by their numbers."""
 
 
-class MetadataRecord(Struct):
+class MetadataRecord(StoredRecord):
     """A kind of record. It is written in its `MAX_VERSION`."""
 
     RECORD_KEY: ClassVar[int]
@@ -278,8 +282,9 @@ class RemoveDelegationTokenRecord(MetadataRecord, key=26, versions="0", flexible
     token_id: str = field(string, default="")
 
 
+@rejects_unencodable
 def encode(record: MetadataRecord) -> bytes:
-    """The value of the log record that carries it."""
+    """Returns the value that represents the record in the log. Raises `UnencodableError`."""
     version = record.MAX_VERSION
     frame = bytes((FRAME_VERSION, record.RECORD_KEY, version))
     assert max(frame) < 0x80, "each is a varint of one byte"
@@ -319,21 +324,23 @@ class MetadataBatch:
 
 
 def data_batch(records: Sequence[MetadataRecord], base_offset: int, epoch: int, now_ms: int) -> bytearray:
-    return build_batch(
-        [Record(0, now_ms, None, encode(record)) for record in records], base_offset=base_offset, leader_epoch=epoch
-    )
+    return encoded_batch([(None, encode(record)) for record in records], base_offset, epoch, now_ms, control=False)
 
 
 def control_batch(controls: Sequence[Control], base_offset: int, epoch: int, now_ms: int) -> bytearray:
-    return build_batch(
-        [
-            Record(0, now_ms, _KEY.pack(0, _TYPE_OF[type(control)]), control.encode(control.version))
-            for control in controls
-        ],
-        base_offset=base_offset,
-        leader_epoch=epoch,
-        control=True,
-    )
+    return encoded_batch(list(map(encode_control, controls)), base_offset, epoch, now_ms, control=True)
+
+
+@rejects_unencodable
+def encode_control(control: Control) -> EncodedRecord:
+    return _KEY.pack(0, _TYPE_OF[type(control)]), control.encode(control.version)
+
+
+def encoded_batch(
+    encoded: Sequence[EncodedRecord], base_offset: int, epoch: int, now_ms: int, *, control: bool
+) -> bytearray:
+    records = [Record(0, now_ms, key, value) for key, value in encoded]
+    return build_batch(records, base_offset=base_offset, leader_epoch=epoch, control=control)
 
 
 def read_batches(buffer: Buffer) -> Iterator[MetadataBatch]:

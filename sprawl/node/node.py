@@ -163,6 +163,12 @@ class BrokerNode:
         """The metadata of the cluster; None early in the start."""
         return None if self._services is None else self._services.image()
 
+    def stall(self) -> str:
+        """Returns a description if this broker is a controller that has stopped committing; otherwise empty."""
+        if self._services is None or not (quorum := self._services.quorum).is_stalled:
+            return ""
+        return f"controller {quorum.node_id} has not committed a metadata change for {quorum.commit_delay:.0f} s"
+
     def faults(self) -> Iterator[str]:
         """Yields faults because of which clients may fail, though the node serves them."""
         if self._services is not None and self._services.logs.full:

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 
 from sprawl.metadata.delta import apply
 from sprawl.metadata.image import MetadataImage
+from sprawl.metadata.orphaned_records import apply_logged
 from sprawl.metadata.records import Control, MetadataBatch, MetadataRecord
 from sprawl.metadata.voters import Voters
 from sprawl_protocol.messages import LeaderChangeMessage, VotersRecord
@@ -103,11 +104,13 @@ class MetadataHistory:
 
 def _after(image: MetadataImage, entries: Iterable[_Entry]) -> MetadataImage:
     for entry in entries:
+        batch = entry.batch
         if entry.image is not None:
             image = entry.image
+        elif batch.records:
+            image = apply_logged(image, batch.records, offset=batch.last_offset, epoch=batch.epoch)
         else:
-            batch = entry.batch
-            image = image_after(image, batch.records, batch.controls, offset=batch.last_offset, epoch=batch.epoch)
+            image = image_after(image, (), batch.controls, offset=batch.last_offset, epoch=batch.epoch)
     return image
 
 

@@ -235,6 +235,11 @@ class MetadataLog:
                 raise MetadataLogError(f"the metadata log in {self._directory} cannot be used: {problem}") from problem
             assert read.next_offset > offset, "a read below the log's end makes progress"
             offset = read.next_offset
+        if batches and batches[0].base_offset <= image.offset:
+            raise DamagedMetadataError(
+                f"the metadata snapshot at offset {image.offset + 1} in {self._directory} ends inside a batch of the "
+                f"log. Append {_DAMAGED} to its file name, so that the broker starts from the previous snapshot"
+            )
         return LoadedMetadata(image, voters, batches, size)
 
     # Snapshots

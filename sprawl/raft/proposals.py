@@ -4,6 +4,9 @@ All proposals of one turn of the event loop, or made while the disk is busy, bec
 batch is written only when the previous one is durable here. So a power failure tears at most one batch, and no batch
 follows it. An offset is given out once, and only to records in the log. If the disk refuses a batch, `proposed` drops
 it and all later proposals.
+
+A proposal is encoded before it changes `proposed`, so a record that cannot be stored fails only its own request. After
+any other failure of a write, all open proposals fail and the leader resigns. The next leader starts from the log.
 """
 
 from __future__ import annotations
@@ -13,10 +16,18 @@ import logging
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, Protocol
 
 from sprawl.metadata.image import MetadataImage
-from sprawl.metadata.records import Control, MetadataBatch, MetadataRecord, control_batch, data_batch
+from sprawl.metadata.records import (
+    Control,
+    EncodedRecord,
+    MetadataBatch,
+    MetadataRecord,
+    encode,
+    encode_control,
+    encoded_batch,
+)
 from sprawl.metadata.voters import KRAFT_VERSION, Address, ReplicaKey
 from sprawl.raft import requests
 from sprawl.raft.decisions import Announce, AskForVote, Lead
@@ -35,9 +46,12 @@ from sprawl_protocol.messages import (
     Voter,
     VoteResponse,
 )
+from sprawl_protocol.unencodable import UnencodableError
 
 _BATCH_RECORDS: Final = 20_000
 """A batch takes no further proposal once it holds so many records."""
+_PROPOSAL_BYTES: Final = 16 * 1024 * 1024
+"""Limit of one proposal, and the size at which a batch is closed. Followers must fetch a batch in one response."""
 log = logging.getLogger("sprawl.quorum.proposals")
 PATIENCE: Final = 1.0
 """Seconds for an answer."""
@@ -50,17 +64,25 @@ class _Proposal:
 
     records: Sequence[MetadataRecord]
     controls: Sequence[Control]
+    encoded: Sequence[EncodedRecord]
     image: MetadataImage
     """Image after this proposal is committed."""
     committed: asyncio.Future[MetadataImage]
 
 
+class ProposalOwner(Protocol):
+    """Handles failed writes. Its methods are called in the next iteration of the event loop."""
+
+    def append_rejected(self, problem: ApiError) -> None:
+        """The log has rejected a batch, for example because the disk is full."""
+
+    def append_failed(self, problem: ApiError) -> None:
+        """A write has raised an unexpected exception, and the proposals are closed."""
+
+
 class Proposals:
-    def __init__(
-        self, log: MetadataLog, history: MetadataHistory, clock: Clock, unwritable: Callable[[ApiError], None]
-    ) -> None:
-        """`unwritable` is called soon after the log has refused a batch."""
-        self._unwritable = unwritable
+    def __init__(self, log: MetadataLog, history: MetadataHistory, clock: Clock, owner: ProposalOwner) -> None:
+        self._owner = owner
         self._log = log
         self._history = history
         self._clock = clock
@@ -73,8 +95,17 @@ class Proposals:
         self._uncommitted: deque[_Proposal] = deque()
         """Proposals that are in the log."""
         self._write_scheduled = False
+        self._proposed_at: dict[asyncio.Future[MetadataImage], float] = {}
+        """Monotonic time of each open proposal, oldest first. It is kept apart from the queues, so that it also
+        reveals a proposal that a bug has dropped from them."""
         self.proposed = history.image
         """Image after all proposals are committed."""
+
+    @property
+    def commit_delay(self) -> float:
+        """Seconds for which the oldest open proposal has waited; 0 if none is open."""
+        oldest = next(iter(self._proposed_at.values()), None)
+        return 0.0 if oldest is None else self._clock.monotonic() - oldest
 
     # -- leading ------------------------------------------------------------------------------------------------
 
@@ -121,14 +152,20 @@ class Proposals:
         return done
 
     def _enqueue(self, records: Sequence[MetadataRecord], controls: Sequence[Control]) -> asyncio.Future[MetadataImage]:
+        encoded = encode_proposal(records, controls)
         last = self.proposed.offset + len(records) + len(controls)
         self.proposed = image_after(self.proposed, records, controls, offset=last, epoch=self._epoch)
         committed: asyncio.Future[MetadataImage] = asyncio.get_running_loop().create_future()
-        # The caller may have gone when the leadership ends. That is no error of its own.
-        committed.add_done_callback(lambda done: done.cancelled() or done.exception())
-        self._unwritten.append(_Proposal(records, controls, self.proposed, committed))
+        self._proposed_at[committed] = self._clock.monotonic()
+        committed.add_done_callback(self._resolved)
+        self._unwritten.append(_Proposal(records, controls, encoded, self.proposed, committed))
         self.write_soon()
         return asyncio.shield(committed)  # it is committed even if its proposer gives up
+
+    def _resolved(self, committed: asyncio.Future[MetadataImage]) -> None:
+        del self._proposed_at[committed]
+        if not committed.cancelled():
+            committed.exception()  # the proposer may have left before the leadership ended, which is not an error
 
     # -- writing ----------------------------------------------------------------------------------------------------
 
@@ -143,32 +180,43 @@ class Proposals:
         self._write_scheduled = False
         if not self._unwritten or self._log.durable_offset != self._log.end_offset:
             return
-        batch, encoded, taken = self._next_batch()
         try:
-            base = self._log.append(encoded, self._epoch)
+            self._append(self._next_batch())
         except ApiError as problem:
-            self._unwritten.extendleft(reversed(taken))
             self.rejected(self._log.end_offset, problem)
-            asyncio.get_running_loop().call_soon(self._unwritable, problem)
-            return
-        assert base == batch.base_offset, f"the metadata log is at {base}, its history at {batch.base_offset}"
-        self._uncommitted += taken
-        self._history.take(batch, taken[-1].image)
+            asyncio.get_running_loop().call_soon(self._owner.append_rejected, problem)
+        except Exception as bug:
+            log.exception("metadata log: a write failed unexpectedly, so the controller resigns; please report this")
+            message = f"the controller failed to write a change ({bug!r}): check whether it took effect, then retry"
+            failure = ApiError(ErrorCode.KAFKA_STORAGE_ERROR, message)
+            self.close(failure)
+            asyncio.get_running_loop().call_soon(self._owner.append_failed, failure)
 
-    def _next_batch(self) -> tuple[MetadataBatch, bytearray, list[_Proposal]]:
-        first = self._unwritten.popleft()
-        taken = [first]
-        base, now_ms = self._history.end_offset, self._clock.wall_ms()
-        if first.controls:
-            batch = MetadataBatch(base, first.image.offset, self._epoch, now_ms, [], list(first.controls))
-            return batch, control_batch(first.controls, base, self._epoch, now_ms), taken
-        records = list(first.records)
-        while self._unwritten and not self._unwritten[0].controls and len(records) < _BATCH_RECORDS:
-            proposal = self._unwritten.popleft()
+    def _next_batch(self) -> list[_Proposal]:
+        """Returns the first unwritten proposals, and leaves them queued. Control records get a batch of their own."""
+        taken: list[_Proposal] = []
+        count = size = 0
+        for proposal in self._unwritten:
+            if taken and (taken[0].controls or proposal.controls or count >= _BATCH_RECORDS or size >= _PROPOSAL_BYTES):
+                break
             taken.append(proposal)
-            records += proposal.records
-        batch = MetadataBatch(base, taken[-1].image.offset, self._epoch, now_ms, records, [])
-        return batch, data_batch(records, base, self._epoch, now_ms), taken
+            count += len(proposal.encoded)
+            size += _size_of(proposal.encoded)
+        return taken
+
+    def _append(self, taken: Sequence[_Proposal]) -> None:
+        """Raises `ApiError` if nothing was appended."""
+        base, now_ms, image = self._history.end_offset, self._clock.wall_ms(), taken[-1].image
+        encoded = [record for proposal in taken for record in proposal.encoded]
+        assert base == self._log.end_offset == image.offset + 1 - len(encoded), "log, history and proposals agree"
+        records = [record for proposal in taken for record in proposal.records]
+        batch = MetadataBatch(base, image.offset, self._epoch, now_ms, records, list(taken[0].controls))
+        try:
+            self._log.append(encoded_batch(encoded, base, self._epoch, now_ms, control=not records), self._epoch)
+        finally:
+            if self._log.end_offset > batch.last_offset:  # an unexpected exception may follow the append
+                self._history.take(batch, image)
+                self._uncommitted += [self._unwritten.popleft() for _ in taken]
 
     def rejected(self, first_offset: int, problem: ApiError) -> None:
         """Nothing from `first_offset` on is in the log, so nothing that was decided upon it is either.
@@ -193,6 +241,18 @@ class Proposals:
             proposal = self._uncommitted.popleft()
             _resolve(proposal.committed, proposal.image)
         self.write_soon()
+
+
+def encode_proposal(records: Sequence[MetadataRecord], controls: Sequence[Control] = ()) -> list[EncodedRecord]:
+    """Raises `UnencodableError`."""
+    encoded = [*((None, encode(record)) for record in records), *map(encode_control, controls)]
+    if (size := _size_of(encoded)) > _PROPOSAL_BYTES:
+        raise UnencodableError(f"it has {size:,} bytes, and the limit is {_PROPOSAL_BYTES:,}; split the request")
+    return encoded
+
+
+def _size_of(encoded: Sequence[EncodedRecord]) -> int:
+    return sum(len(value) for _, value in encoded)
 
 
 def _resolve(future: asyncio.Future[MetadataImage], result: MetadataImage | ApiError) -> None:

@@ -17,7 +17,7 @@ import logging
 import random
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Final
 
 from sprawl.config.identity import Identity
 from sprawl.metadata.addresses import AddressBook
@@ -42,6 +42,8 @@ from sprawl_protocol.identifiers import uuid_of
 
 log = logging.getLogger("sprawl.quorum.quorum")
 Subscriber = Callable[[MetadataImage, MetadataImage], None]
+STALL_SECONDS: Final = 10
+"""A commit takes milliseconds, and a leader without a majority steps down within five seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +78,7 @@ class MetadataQuorum:
         self._replica = QuorumReplica(
             identity.cluster_id, self.me, metadata_log, self._history, state, clock, self._act, self._fail
         )
-        self._proposals = Proposals(metadata_log, self._history, clock, self._resign_without_room)
+        self._proposals = Proposals(metadata_log, self._history, clock, self)
         levels = state.get(INITIAL_KEY, INITIAL)
         features = [FeatureLevelRecord(name=name, feature_level=level) for name, level in levels.items() if level]
         self._term = LeaderTerm(self._replica, self._proposals, [*features, *founding])
@@ -115,6 +117,16 @@ class MetadataQuorum:
     def proposed(self) -> MetadataImage:
         """The image after all proposals are committed. Use it only to decide on the next proposal."""
         return self._proposals.proposed
+
+    @property
+    def commit_delay(self) -> float:
+        """Seconds for which the oldest uncommitted proposal has waited. Only the controller has proposals."""
+        return self._proposals.commit_delay
+
+    @property
+    def is_stalled(self) -> bool:
+        """True if this broker is the controller, but has stopped committing."""
+        return self.commit_delay > STALL_SECONDS
 
     @property
     def leading(self) -> bool:
@@ -283,6 +295,7 @@ class MetadataQuorum:
 
         They are in `proposed` at once. Without records: done once everything proposed before is committed.
         Raises `ApiError`, at once or when awaited: NOT_CONTROLLER if this node does not lead, or leads no more.
+        `UnencodableError` is raised at once, and leaves `proposed` unchanged.
         """
         return self._proposals.propose(records)
 
@@ -376,11 +389,22 @@ class MetadataQuorum:
     def _log_rejected(self, first_offset: int, problem: ApiError) -> None:
         """The disk refused an append: nothing from `first_offset` on is in the log."""
         self._proposals.rejected(first_offset, problem)
-        self._resign_without_room(problem)
+        self.append_rejected(problem)
 
-    def _resign_without_room(self, problem: ApiError) -> None:
-        if not self._check_failure() and self._replica.leading and len(self.voters) > 1:
-            # Another node may have room. Without room, this controller could not even fence dead brokers.
+    def append_rejected(self, problem: ApiError) -> None:
+        """Resigns if another voter may have disk space, because this controller could not even fence dead brokers."""
+        if not self._check_failure() and len(self.voters) > 1:
+            self._resign_after(problem)
+
+    def append_failed(self, problem: ApiError) -> None:
+        """Resigns, also as the only voter: the next term starts from the log, without the failed proposals."""
+        if self._log.end_offset != self._history.end_offset:
+            self._fail(f"the metadata in memory no longer matches the log; restart the broker: {problem.message}")
+        elif not self._check_failure():
+            self._resign_after(problem)
+
+    def _resign_after(self, problem: ApiError) -> None:
+        if self._replica.leading:
             with contextlib.suppress(OSError):  # the replica has reported it, and this node fails
                 self._spawn(self._resign(f"it cannot append records: {problem}"), "hand over the quorum's lead")
 

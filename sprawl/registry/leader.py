@@ -77,7 +77,11 @@ class SchemaLog:
             self._led, self._next = self._leadership(), first
         while self._next < self._topic.stable_offset(_ONLY):
             records, following = await self._topic.read(_ONLY, self._next, _READ_BYTES, read_batch)
-            await self._in_thread(partial(self._apply, records))
+            try:
+                await self._in_thread(partial(self._apply, records))
+            except Exception:
+                self.forget()  # the state may be half changed, so the next request reloads it from the topic
+                raise
             self._next = following
 
     async def write(self, pairs: Sequence[KeyValue]) -> bool:

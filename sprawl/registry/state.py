@@ -24,6 +24,7 @@ from sprawl.registry.stored_records import (
 )
 from sprawl.registry.subject_name import GLOBAL_CONTEXT, SubjectName
 from sprawl_protocol.records import headers
+from sprawl_protocol.unencodable import rejects_unencodable
 
 DEFAULT_LEVEL: Final = "BACKWARD"
 DEFAULT_MODE: Final = "READWRITE"
@@ -118,6 +119,7 @@ class RegistryState:
             case StoredKind.CONTEXT:
                 self.contexts.discard(str(key.subject))
 
+    @rejects_unencodable
     def to_store(self, record: SchemaRecord) -> list[tuple[bytes, bytes | None]]:
         """Returns keys and values for the topic. Compaction compares bytes, and registries spell keys differently.
 

@@ -265,6 +265,8 @@ class _NodeProcess:
         if self._failed or self._stopping or not self._started:
             why = "failed" if self._failed else "stopping" if self._stopping else f"starting: {self._step()}"
             return HealthStatus(False, why)
+        if stall := self._node.stall():
+            return HealthStatus(False, stall)
         return HealthStatus(self._node.ready, self._node.successor or "not ready", "; ".join(self._node.faults()))
 
     async def _serve_pages(self, http_server: HttpServer) -> StatusServer | None:

@@ -38,6 +38,7 @@ from sprawl.share.settings import ShareStateSettings
 from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string, uuid
 from sprawl_protocol.primitives import NO_ID, Buffer
+from sprawl_protocol.unencodable import rejects_unencodable
 
 log: Final = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -246,6 +247,7 @@ _SNAPSHOT: Final = 0
 _UPDATE: Final = 1
 
 
+@rejects_unencodable
 def encode(record: StateRecord) -> tuple[bytes, bytes | None]:
     """Returns key and value in Apache Kafka's format, which Kafka's tools decode.
 

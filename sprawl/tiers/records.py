@@ -16,6 +16,7 @@ from sprawl.metadata.image import TopicIdPartition
 from sprawl.objects.errors import MALFORMED_JSON
 from sprawl.runtime import Runtime
 from sprawl.tiers.segments import TierSegment
+from sprawl_protocol.unencodable import rejects_unencodable
 
 TOPIC_IS_GONE: Final = 2**31 - 1
 """Leader epoch of records about a deleted topic: higher than any leader's."""
@@ -84,6 +85,7 @@ class TierRecord:
     def key(self) -> bytes:
         return f"{self.topic_id}:{self.partition}:{self.subject or self.kind.value}".encode()
 
+    @rejects_unencodable
     def pack(self) -> bytes:
         fields: dict[str, Any] = {
             "version": 1,

@@ -115,7 +115,7 @@ class OwedMarkers:
                 asyncio.get_running_loop().call_later(self._retry_seconds, self._write, debt, decision, written)
 
         if not self._ended:
-            self._journal.write([_encoded(debt, decision)], done)
+            self._journal.write_encoded(partial(_encoded, debt, decision), done)
 
 
 def _encoded(debt: _Debt, decision: TransactionMetadata | None) -> KeyValue:

@@ -22,6 +22,7 @@ from sprawl.transactions.metadata import (
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import StoredRecord, Struct, array, field, int8, int16, int32, int64, string, uuid
 from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.unencodable import rejects_unencodable
 
 
 class TransactionLogKey(StoredRecord, versions="0", flexible="none"):
@@ -72,6 +73,7 @@ _OWED_KEY_VERSION: Final = 1000
 _VALUE_WRITTEN: Final = 1
 
 
+@rejects_unencodable
 def encode(record: TransactionRecord) -> tuple[bytes, bytes | None]:
     if record.owed_to is None:
         key = TransactionLogKey(transactional_id=record.transactional_id).stored(_KEY_VERSION)

@@ -264,7 +264,7 @@ class TransactionShard:
                 del self._machines[transactional_id]
             settle(written, error)
 
-        self._journal.write([encode(TransactionRecord(transactional_id, metadata))], done)
+        self._journal.write_encoded(partial(encode, TransactionRecord(transactional_id, metadata)), done)
         return written
 
     def _follow_up(self, transactional_id: str, metadata: TransactionMetadata | None) -> None:

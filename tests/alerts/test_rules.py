@@ -22,6 +22,7 @@ from tools.docs.alerts import prometheus_rule, section
 
 DAY = 86_400
 LINKS = "services.mirrors.service"
+STALLED = SimpleNamespace(is_stalled=True, node_id=2, commit_delay=12.0)
 
 
 def quorum(voters, margin=None, seconds=None):
@@ -82,6 +83,8 @@ STOPPED = {f"{LINKS}.stopped()": {"orders": ("old", "it was deleted: at the sour
         ("QuorumAtRisk", quorum(3, -1), {"cluster": -1}),
         ("NoController", quorum(3, seconds=5.0), {}),
         ("NoController", quorum(3, seconds=75.0), {"node": 75}),
+        ("ControllerStalled", {"services.quorum": SimpleNamespace(is_stalled=False)}, {}),
+        ("ControllerStalled", {"services.quorum": STALLED}, {"broker 2": 12}),
         ("ClockWrong", clock(90_000), {"node": 90}),
         ("ClockWrong", clock(90_000, jumped_likely=True), {}),
         ("DiskFull", {"services.logs.full": True, "free_bytes()": 0}, {"node": 0}),

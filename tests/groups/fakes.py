@@ -161,6 +161,10 @@ class FakeLog:
         if self.refuses_transactions is not None:
             raise self.refuses_transactions
 
+    async def until_committed(self, partition: int) -> None:
+        if self._appending:
+            await asyncio.wait(self._appending)
+
     async def read_all(self, partition: int) -> AsyncIterator[KeyedRecord]:
         await self._through_the_gate()
         if self.refuses_to_read:

@@ -171,7 +171,15 @@ def test_mutant_that_fails_by_a_missing_name_is_stale_and_not_caught(words):
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("name", ["no-epoch-check-on-fetch", "odd-name-ends-relay"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "no-epoch-check-on-fetch",
+        "odd-name-ends-relay",
+        "applied-before-it-is-encoded",
+        "controller-stays-after-a-failed-write",
+    ],
+)
 def test_a_planted_bug_is_caught(name):
     (mutant,) = (mutant for mutant in MUTANTS if mutant.name == name)
     assert caught_by(replace(mutant, world={**mutant.world, "seconds": 5}), range(30)).seed is not None

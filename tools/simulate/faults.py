@@ -26,6 +26,7 @@ from tools.simulate.membership import VoterMembership
 from tools.simulate.rivals import Rivals
 from tools.simulate.succession import Succession
 from tools.simulate.voters import VoterFaults
+from tools.simulate.write_failures import WriteFailures
 from tools.simulated_runtime import Simulation
 from tools.simulated_runtime.fabric import Link
 
@@ -75,6 +76,8 @@ class FaultKind(Enum):
     MTU = "mtu"
     LINK = "link"
     COORDINATORS = "coordinators"
+    UNENCODABLE = "unencodable"
+    FAILING_WRITE = "failing-write"
 
 
 OF_DISKLESS_TOPICS: Final = frozenset({FaultKind.STORE_CUT, FaultKind.CACHES_LOST, FaultKind.MOVES})
@@ -83,6 +86,8 @@ OF_MACHINES: Final = frozenset({FaultKind.MACHINE_CRASH, FaultKind.MACHINE_CUT, 
 """Faults that strike all nodes of a machine or a rack, in worlds with machines."""
 OF_FIREWALLS: Final = frozenset({FaultKind.REJECT, FaultKind.MTU, FaultKind.LINK, FaultKind.COORDINATORS})
 """Faults that leave a former leader within the reach of clients, in worlds with firewalls."""
+OF_WRITES: Final = frozenset({FaultKind.UNENCODABLE, FaultKind.FAILING_WRITE})
+"""Faults of the controller's and the coordinators' own writes."""
 LOSES_RECORDS: Final = frozenset({FaultKind.WIPE, FaultKind.VOTERS, FaultKind.CORRUPTION})
 """Faults after which one replica may lack what it had. The last in-sync replica may be that one."""
 _LONGEST: Final = 8.0
@@ -160,6 +165,7 @@ class Nemesis:
         )
         machines = MachineFaults(cluster, self._lose_power, self._cut, self._start)
         firewalls = Firewalls(cluster, self._one_of, self._membership.move_coordinators)
+        writes = WriteFailures(cluster)
         self._names = [member.name for member in cluster.members.values()]
         """Joined nodes later are as good as any other; partitions are drawn among all."""
         self._acts: dict[FaultKind, Callable[[random.Random, float], Awaitable[bool]]] = {
@@ -207,6 +213,8 @@ class Nemesis:
             FaultKind.MTU: firewalls.drop_large_packets,
             FaultKind.LINK: firewalls.cut_link,
             FaultKind.COORDINATORS: firewalls.move_coordinators,
+            FaultKind.UNENCODABLE: writes.propose_unencodable,
+            FaultKind.FAILING_WRITE: writes.fail_write,
         }
 
     async def run(self, faults: Sequence[SimulatedFault]) -> None:

@@ -13,7 +13,26 @@ _MANY_PROPOSALS: Final = {**SMALL, "workloads": ("records", "recreated")}
 """Topics come and go, so that the quorum's leader always has something to commit, also while it is cut off."""
 _QUORUM: Final = {**FAILOVERS, "workloads": ("records", "recreated"), "partitions": 1}
 
+_FAILING_WRITES: Final = {**_QUORUM, "rhythm": (2, 3)}
+
 MUTANTS: Final = (
+    Mutant(
+        "applied-before-it-is-encoded",
+        "sprawl.raft.proposals:Proposals._enqueue",
+        "encoded = encode_proposal(records, controls)",
+        "before = self.proposed; self.proposed = image_after(before, records, controls, offset=0, epoch=0); "
+        "encoded = encode_proposal(records, controls); self.proposed = before",
+        kinds=(FaultKind.UNENCODABLE,),
+        world=_FAILING_WRITES,
+    ),
+    Mutant(
+        "controller-stays-after-a-failed-write",
+        "sprawl.raft.quorum:MetadataQuorum.append_failed",
+        "self._resign_after(problem)",
+        "pass",
+        kinds=(FaultKind.FAILING_WRITE,),
+        world=_FAILING_WRITES,
+    ),
     Mutant(
         "vote-not-kept",
         "sprawl.raft.replica:QuorumReplica._keep",

@@ -28,6 +28,7 @@ from tools.simulate.faults import (
     OF_DISKLESS_TOPICS,
     OF_FIREWALLS,
     OF_MACHINES,
+    OF_WRITES,
     FaultKind,
     Nemesis,
     SimulatedFault,
@@ -59,6 +60,7 @@ _TIERED: Final = 0.3
 _DISKLESS: Final = 0.3
 _MACHINES: Final = 0.1
 _FIREWALLS: Final = 0.2
+_WRITE_FAILURES: Final = 0.3
 _LATE_ISR_CHANGES: Final = 0.2
 _LIMPING: Final = 0.15
 _ONLY_LIMPS: Final = 0.3
@@ -70,6 +72,8 @@ _OF_MACHINES: Final = 4
 """Faults of machines in a world, on average."""
 _OF_FIREWALLS: Final = 4
 """Faults of firewalls in a world, on average."""
+_OF_WRITES: Final = 6
+"""Faults of writes in a world, on average."""
 _STORE_AWAY: Final = 600.0
 _WITHOUT_STORE: Final = 3
 """One of so many patient worlds has no store for ten minutes."""
@@ -170,7 +174,7 @@ def _draw_plan(
         "min.insync.replicas": "2",  # with 1, the loss of a single disk may be the loss of what was acknowledged
         "replica.selector.class": rng.choice([ReplicaSelector.LEADER.value, ReplicaSelector.RACK_AWARE.value]),
     } | drawn.settings(rng)
-    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | OF_FIREWALLS)
+    general = (kind for kind in FaultKind if kind not in OF_DISKLESS_TOPICS | OF_MACHINES | OF_FIREWALLS | OF_WRITES)
     allowed = list(general) if kinds is None else sorted(kinds, key=lambda kind: kind.value)
     chosen = [kind for kind in allowed if rng.random() > _QUIET_KINDS] or allowed
     faults = schedule(rng, seconds, chosen, rng.choice(drawn.faults), drawn.longest)
@@ -192,6 +196,9 @@ def _draw_plan(
     walls = random.Random(f"firewalls {seed}")
     if (walls.random() < _FIREWALLS or firewalls) and kinds is None:
         faults += schedule(walls, seconds, OF_FIREWALLS, seconds / _OF_FIREWALLS, drawn.longest)
+    writes = random.Random(f"writes {seed}")
+    if writes.random() < _WRITE_FAILURES and kinds is None:
+        faults += schedule(writes, seconds, OF_WRITES, seconds / _OF_WRITES, drawn.longest)
     storage = WorldStorage()
     if kinds is None:
         storage = WorldStorage.drawn(random.Random(f"storage {seed}"), always_syncs=diskless)

@@ -19,6 +19,7 @@ from tools.history.ledger import HistoryError
 from tools.simulate.clients import PATIENCES_MS, PAUSE
 from tools.simulate.losses import NamedLosses
 from tools.simulate.workload import ClientStage, Workload
+from tools.simulate.write_failures import InjectedWriteError
 from tools.simulated_runtime import NodeDownError
 
 _CLIENTS: Final = 3
@@ -100,7 +101,7 @@ class SchemaClients(Workload):
                     async with asyncio.timeout(self._runtime.rng.choice(PATIENCES_MS) / 1000):
                         answer = await member.machine.run(services.registry.service.answer(_SchemaClient(), asked))
                     return answer.status, json.loads(answer.body)
-                except (ApiError, ClientError, OSError, NodeDownError):
+                except (ApiError, ClientError, OSError, NodeDownError, InjectedWriteError):
                     pass
             await asyncio.sleep(PAUSE)
 
