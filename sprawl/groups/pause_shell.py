@@ -222,7 +222,7 @@ class GroupPauseShell:
 
     async def _run_after_pause(self, group_id: str) -> None:
         timers = ResetTimers()
-        while self._shard.saved(group_id, SaveReason.PAUSED_START):
+        while self._shard.saved_partitions(group_id, SaveReason.PAUSED_START):
             try:
                 await self._release_starts(group_id, timers)
             except ApiError as error:

@@ -202,8 +202,11 @@ class Shard:
     def saved_at(self, group_id: str, place: SavedPlace) -> CommittedOffset | None:
         return self._saved.get(group_id, {}).get(place)
 
+    def saved_partitions(self, group_id: str, reason: SaveReason) -> list[tuple[UUID, int]]:
+        return [(place.topic_id, place.partition) for place in self._saved.get(group_id, ()) if place.reason is reason]
+
     def groups_with_saved(self, reason: SaveReason) -> list[str]:
-        return [group_id for group_id, saved in self._saved.items() if any(place.reason is reason for place in saved)]
+        return [group_id for group_id in self._saved if self.saved_partitions(group_id, reason)]
 
     def is_paused(self, group_id: str) -> bool:
         return group_id in self.pauses and self.pauses[group_id].is_paused

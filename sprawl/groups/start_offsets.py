@@ -134,7 +134,7 @@ class GroupStartOffsets:
     # Lookups
 
     def partitions(self, kind: SaveReason) -> list[TopicIdPartition]:
-        return [(place.topic_id, place.partition) for place in self._shard.saved(self._group_id, kind)]
+        return self._shard.saved_partitions(self._group_id, kind)
 
     def _is_uncommitted(self, partition: TopicIdPartition) -> bool:
         """Returns False if the topic does not exist."""
