@@ -53,7 +53,7 @@ def compile_parser(cls: type[Struct], version: int) -> Callable[[Buffer, int, in
 
 
 def compile_builder(cls: type[Struct], version: int) -> Callable[[Any], list[Buffer]]:
-    compiled: Callable[[Any], list[Buffer]] = _BuilderEmitter(is_stored=issubclass(cls, StoredRecord)).function(
+    compiled: Callable[[Any], list[Buffer]] = _BuilderEmitter().function(
         construct_of(cls, version), f"{cls.__name__} v{version}"
     )
     return compiled
@@ -97,10 +97,6 @@ def null_in(name: str) -> NoReturn:
     raise ValueError(f"{name} is None, and cannot be null in this version")
 
 
-def too_long(name: str, size: int) -> NoReturn:
-    raise ValueError(f"{name} has {size:,} bytes, and the limit is {MAX_TEXT_BYTES:,}")
-
-
 _RUNTIME: Final = {
     "read_varint": read_varint,
     "put_varint": put_varint,
@@ -112,7 +108,6 @@ _RUNTIME: Final = {
     "trailing": trailing,
     "unsupported": unsupported,
     "null_in": null_in,
-    "too_long": too_long,
     "check_text": check_text,
     "decode_string": decode_string,
     "ProtocolError": ProtocolError,
@@ -383,10 +378,8 @@ class _ParserEmitter(_Emitter):
 
 
 class _BuilderEmitter(_Emitter):
-    def __init__(self, *, is_stored: bool = False) -> None:
-        """`is_stored`: reject strings that the parser rejects, because such a record would make its log unreadable."""
+    def __init__(self) -> None:
         super().__init__()
-        self.is_stored = is_stored
         self.out = "out"
         self.in_tag = False
 
@@ -498,8 +491,6 @@ class _BuilderEmitter(_Emitter):
                     self.line(f"if {data} is not None: {data} = {data}.encode()")
                 else:
                     self.line(f"{data} = {source}.encode()")
-                if self.is_stored:
-                    self.line(f"if {data} and len({data}) > {MAX_TEXT_BYTES}: too_long('{name}', len({data}))")
                 self.length(content, data, name)
                 self.line(f"if {data}: {self.out} += {data}")
             case Blob():

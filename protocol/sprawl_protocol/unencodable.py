@@ -34,7 +34,7 @@ def rejects_unencodable(encode: Callable[P, R]) -> Callable[P, R]:
             character = ord(error.object[error.start])
             raise UnencodableError(f"a string is not valid Unicode (unpaired surrogate U+{character:04X})") from error
         except (struct.error, OverflowError) as error:
-            raise UnencodableError(f"a number is out of range ({error})") from error
+            raise UnencodableError(f"a number or a length is out of range ({error})") from error
         except ValueError as error:
             raise UnencodableError(str(error)) from error
 

@@ -33,7 +33,7 @@ def apply_logged(image: MetadataImage, records: Sequence[MetadataRecord], *, off
         kinds = Counter(type(record).__name__ for record in skipped)
         log.warning(
             "metadata log: skipped %s in the batch that ends at offset %d (%s). An older controller lost the change "
-            "that they refer to. See docs/operations.md#the-metadata-log-has-orphaned-records",
+            "that they refer to. See docs/operations.md#the-metadata-log-cannot-be-replayed",
             ", ".join(f"{count} {kind}" for kind, count in kinds.items()),
             offset,
             error,

@@ -11,6 +11,7 @@ snapshot.
 
 from __future__ import annotations
 
+import logging
 import struct
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -19,7 +20,6 @@ from uuid import UUID
 
 from sprawl_protocol.errors import ProtocolError
 from sprawl_protocol.message import (
-    StoredRecord,
     Struct,
     array,
     binary,
@@ -43,7 +43,10 @@ from sprawl_protocol.messages import (
 )
 from sprawl_protocol.primitives import NO_ID, Buffer
 from sprawl_protocol.records import Record, build_batch, check_crc, headers, records_of
+from sprawl_protocol.text import MAX_TEXT_BYTES
 from sprawl_protocol.unencodable import rejects_unencodable
+
+log = logging.getLogger("sprawl.quorum.orphaned_records")
 
 FRAME_VERSION: Final = 1
 NO_CHANGE: Final = -2
@@ -78,7 +81,7 @@ RECORDS: Final[dict[int, type[MetadataRecord]]] = {}
 """All kinds of records, by their numbers."""
 
 
-class MetadataRecord(StoredRecord):
+class MetadataRecord(Struct):
     """A kind of record. It is written in its `MAX_VERSION`."""
 
     RECORD_KEY: ClassVar[int]
@@ -282,6 +285,10 @@ class RemoveDelegationTokenRecord(MetadataRecord, key=26, versions="0", flexible
     token_id: str = field(string, default="")
 
 
+_WITH_CLIENT_TEXT: Final = (ConfigRecord, AccessControlEntryRecord, UserScramCredentialRecord, ClientQuotaRecord)
+"""Controllers up to 0.6.0 could write these with strings that no broker can parse."""
+
+
 @rejects_unencodable
 def encode(record: MetadataRecord) -> bytes:
     """Returns the value that represents the record in the log. Raises `UnencodableError`."""
@@ -308,6 +315,15 @@ def decode(value: Buffer) -> MetadataRecord:
     try:
         return kind.parse(value, version, 3)
     except ProtocolError as problem:
+        if len(value) > MAX_TEXT_BYTES and kind in _WITH_CLIENT_TEXT:
+            log.warning(
+                "metadata log: skipped 1 %s of %d bytes, because an older controller stored a string of more than %d "
+                "bytes in it. See docs/operations.md#the-metadata-log-cannot-be-replayed",
+                kind.__name__,
+                len(value),
+                MAX_TEXT_BYTES,
+            )
+            return NoOpRecord()
         raise UnreadableRecordError(f"{kind.__name__} version {version} is malformed: {problem}") from problem
 
 

@@ -14,6 +14,7 @@ from sprawl.metadata.orphaned_records import apply_logged
 from sprawl.metadata.records import (
     BrokerFeature,
     ConfigRecord,
+    NoOpRecord,
     PartitionChangeRecord,
     PartitionRecord,
     ProducerIdsRecord,
@@ -21,6 +22,9 @@ from sprawl.metadata.records import (
     RemoveAccessControlEntryRecord,
     RemoveTopicRecord,
     TopicRecord,
+    UnreadableRecordError,
+    decode,
+    encode,
 )
 from sprawl.metadata.snapshots import Snapshot
 from sprawl.raft.metadata_log import DamagedMetadataError
@@ -52,7 +56,7 @@ async def topics_after_restart(member, runtime):
     ("records", "reason"),
     [
         ([setting("team \ud83d")], r"unpaired surrogate U\+D83D"),
-        ([setting("ü" * 16_384)], "value has 32,768 bytes, and the limit is 32,767"),
+        ([setting("ü" * 16_384)], "value is too long: it has 32768 bytes"),
         ([ProducerIdsRecord(next_producer_id=2**63)], "out of range"),
         ([setting("x" * 32_767)] * 513, "the limit is 16,777,216; split the request"),
     ],
@@ -160,6 +164,15 @@ def test_orphaned_records_of_an_older_controller_are_skipped_and_logged(caplog):
 def test_inconsistent_log_of_an_upgraded_cluster_is_still_an_error():
     with pytest.raises(DeltaError, match="no topic with id"):
         apply_logged(image_with_broker(REGISTERED), ORPHANS, offset=8, epoch=1)
+
+
+def test_oversized_setting_of_an_older_controller_is_skipped(caplog):
+    length = b"\xc1\xb8\x02"  # 40,000 plus one, as a varint
+    stored = encode(setting("x")).replace(b"\x02x", length + b"x" * 40_000)
+    assert decode(stored) == NoOpRecord()
+    assert "skipped 1 ConfigRecord of 400" in caplog.text
+    with pytest.raises(UnreadableRecordError):
+        decode(stored[:100])
 
 
 def test_snapshot_that_ends_inside_a_batch_is_reported_with_the_next_step():
