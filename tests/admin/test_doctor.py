@@ -132,6 +132,12 @@ LATE = VoterLag(2, 60_000)
             "no-majority",
         ),
         (replace(WELL, voters=(VoterLag(1, 0),)), "controller", Level.WARNING, "few-voters"),
+        (
+            replace(WELL, alerts=(alert_of("SprawlControllerStalled", Subject.broker(1)),)),
+            "controller",
+            Level.CRITICAL,
+            "controller-stalled",
+        ),
         (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "clock-skew"),
         (replace(WELL, skew_ms=-20_850_000), "clocks", Level.WARNING, "clock-skew"),
         (replace(WELL, disks={1: (Disk("/d", 100, 4, False, ()),)}), "disk", Level.CRITICAL, "disk-full"),

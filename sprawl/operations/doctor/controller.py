@@ -6,12 +6,14 @@ import shlex
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from sprawl.alerts.brokers import controller_stalled
 from sprawl.contract.diagnosis import (
     DoctorCheck,
     Finding,
     Level,
     Subject,
 )
+from sprawl.operations.doctor.alerts import alerts_of, level_of
 from sprawl.operations.doctor.brokers import Recovery, bring_back
 from sprawl.operations.doctor.facts import NO_CONTROLLER, Facts
 from sprawl.operations.doctor.kinds import (
@@ -27,6 +29,9 @@ VOTERS_BEHIND: Final = ProblemKind(
     "voters-behind", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlquorumatrisk"
 )
 FEW_VOTERS: Final = ProblemKind("few-voters", DoctorCheck.CONTROLLER, Level.WARNING, "alerts.md#sprawlquorumatrisk")
+STALLED: Final = ProblemKind(
+    "controller-stalled", DoctorCheck.CONTROLLER, Level.CRITICAL, "alerts.md#sprawlcontrollerstalled"
+)
 CLOCK_SKEW: Final = ProblemKind("clock-skew", DoctorCheck.CLOCKS, Level.WARNING, "operations.md#a-clock-is-wrong")
 _SKEW_MS: Final = 5_000
 
@@ -38,6 +43,9 @@ def check_quorum(facts: Facts) -> Iterator[Finding]:
     if facts.controller == NO_CONTROLLER:
         yield _no_controller(facts, voters)
         return
+    for alert in alerts_of(facts, DoctorCheck.CONTROLLER):
+        if alert.kind == controller_stalled.kind.name:
+            yield STALLED.about(alert.subjects, alert.cause, alert.step, alert.command, level=level_of(alert))
     late = [Subject.broker(node) for node in facts.late_voters]
     current = len(voters) - len(late)
     spare = current - (len(voters) // 2 + 1)
