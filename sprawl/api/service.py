@@ -72,6 +72,7 @@ class ApiService:
         self._operations: tuple[HttpOperation, ...] | None = None
         self._make_operations: MakeOperations | None = None
         self._making = asyncio.Lock()
+        self._document: EncodedAnswer[object] | None = None
         self._open: frozenset[tuple[str, str]] = frozenset()
         self._paths: list[tuple[list[str], dict[str, HttpOperation]]] = []
         """The steps of each path, and its operations by method."""
@@ -134,8 +135,7 @@ class ApiService:
         is_open = (request.method, path) in self._open
         caller = Caller(ANONYMOUS if is_open else await self._identify(request), request.client_host)
         if path == DOCUMENT and request.method in ("GET", "HEAD"):
-            encoded = await self._in_thread(lambda: EncodedAnswer.of(document(operations, self._version)))
-            return await _page(200, encoded)
+            return await _page(200, await self._encoded_document(operations))
         operation, names = self._find(request.method, path)
         arguments = _arguments(operation, names, request.query)
         call = ApiCall(caller, request.headers)
@@ -160,6 +160,13 @@ class ApiService:
         if operation.types.answer is None:
             return HttpPage(204 if operation.status == 200 else operation.status, _JSON, b"", headers)
         return await _page(operation.status, answer, headers)
+
+    async def _encoded_document(self, operations: Iterable[HttpOperation]) -> EncodedAnswer[object]:
+        """Builds the OpenAPI document only once, because that occupies a thread that producers need."""
+        async with self._making:
+            if self._document is None:
+                self._document = await self._in_thread(lambda: EncodedAnswer.of(document(operations, self._version)))
+            return self._document
 
     @asynccontextmanager
     async def _admitted(

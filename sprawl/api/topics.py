@@ -251,7 +251,7 @@ class TopicContentRoutes(HttpRoutes):
             is_visible = subject == place.subject() or await self._cluster.readers.admits(call.caller, subject, place)
             if schema.id is None or not is_visible:
                 continue
-            by_name = await self._cluster.runtime.in_thread(partial(messages_of, schema, references))
+            by_name = await self._cluster.budget.in_thread(call.caller, partial(messages_of, schema, references))
             fields = next(iter(by_name.values()), ())
             messages = [SchemaMessage(*message) for message in by_name.items()] if schema.kind == "PROTOBUF" else []
             schemas.append(TopicSchema(part, subject, str(schema.id), schema.kind, fields, messages))

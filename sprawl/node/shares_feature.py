@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine, Iterable, Mapping
+from functools import partial
 from typing import Any
 
 from sprawl.any_node.shares import AnyNodeShares
@@ -88,7 +89,7 @@ class SharesFeature(NodeFeature):
         metadata.calls.serve(ACKNOWLEDGE_RECEIPTS, ReceiptHandler(self.partitions, metadata.authorizer).acknowledge)
         metadata.calls.serve(DELIVERIES, self._deliveries)
         metadata.calls.serve(WAITING, self._waiting)
-        self._in_thread = node.runtime.in_thread
+        self._budget = node.long_requests
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def _deliveries(self, requester: Requester, query: OneGroup) -> list[PartitionDeliveries]:
@@ -113,7 +114,7 @@ class SharesFeature(NodeFeature):
         for share in self.partitions.of_group(query.group):
             check_access(self._access, requester, Operation.READ, topic(share.partition.topic))
             self._old_rights.check(requester, share.partition)
-            records += await share.waiting(query.most, masks, self._in_thread)
+            records += await share.waiting(query.most, masks, partial(self._budget.in_thread, requester))
         return records
 
     def run_until_stop(self, work: Coroutine[Any, Any, None], name: str) -> None:

@@ -108,7 +108,7 @@ class PeerConnections:
     def cancellable_lane(self) -> Iterator[str]:
         """Yields a lane for the exclusive use of one long request, so that no other request waits behind it.
 
-        A cancellation resets the connection. Brokers of every release then cancel the request on their side.
+        A cancellation resets the connection. The other broker then cancels the request, even if it runs version 0.6.
         """
         if self._idle_lanes:
             name, expiry = self._idle_lanes.popitem()
