@@ -10,6 +10,7 @@ import pytest
 
 from sprawl.api.declarations import Caller
 from sprawl.api.sql import CallersTopics
+from sprawl.calls.node_calls import CallUser
 from sprawl.node.services import Services
 from sprawl.security.access import ANONYMOUS
 from tests.tables.test_node_tables_simulated import produce
@@ -25,7 +26,9 @@ def topics_of(services: Services) -> CallersTopics:
 async def answered(services: Services) -> tuple[list[Any], list[int]]:
     """Returns the numbers in all records, and the missing partitions."""
     service = await services.sql.service()
-    found = await service.answer(f'SELECT n FROM "{TOPIC}" ORDER BY n', topics_of(services), 100, 1000)
+    found = await service.answer(
+        CallUser(ANONYMOUS), f'SELECT n FROM "{TOPIC}" ORDER BY n', topics_of(services), 100, 1000
+    )
     return [n for (n,) in json.loads(bytes(found.rows.rows))], list(found.topics[0].missing_partitions)
 
 
@@ -42,7 +45,9 @@ async def scenario(world: Simulation, cluster: SimulatedCluster) -> None:
     assert asked.node is not None and asked.node.services is not None
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1, 2], [])
     service, access = await asked.machine.run(asked.node.services.sql.service()), topics_of(asked.node.services)
-    twice = await asked.machine.run(service.answer(f"FROM {TOPIC} a JOIN {TOPIC.upper()} b USING (n)", access, 9, 9))
+    twice = await asked.machine.run(
+        service.answer(CallUser(ANONYMOUS), f"FROM {TOPIC} a JOIN {TOPIC.upper()} b USING (n)", access, 9, 9)
+    )
     assert twice.rows.count == 3
     lost.kill()
     assert await asked.machine.run(answered(asked.node.services)) == ([0, 1], [2])
