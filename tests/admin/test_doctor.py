@@ -132,12 +132,6 @@ LATE = VoterLag(2, 60_000)
             "no-majority",
         ),
         (replace(WELL, voters=(VoterLag(1, 0),)), "controller", Level.WARNING, "few-voters"),
-        (
-            replace(WELL, alerts=(alert_of("SprawlControllerStalled", Subject.broker(1)),)),
-            "controller",
-            Level.CRITICAL,
-            "controller-stalled",
-        ),
         (replace(WELL, skew_ms=-9000), "clocks", Level.WARNING, "clock-skew"),
         (replace(WELL, skew_ms=-20_850_000), "clocks", Level.WARNING, "clock-skew"),
         (replace(WELL, disks={1: (Disk("/d", 100, 4, False, ()),)}), "disk", Level.CRITICAL, "disk-full"),
@@ -510,3 +504,9 @@ def test_a_diskless_topic_needs_no_second_replica():
     own = {"diskless.enable": "true", "min.insync.replicas": "2"}
     facts = replace(WELL, placed=(place,), settings={place.topic: own})
     assert not [finding for finding in found(facts) if finding.check == "settings" and finding.level is not Level.OK]
+
+
+def test_stalled_controller_fails_the_controller_check():
+    stall, alert = found(replace(WELL, alerts=(alert_of("SprawlControllerStalled", Subject.broker(1)),)))
+    assert (stall.check, stall.level, stall.kind) == ("controller", Level.CRITICAL, "controller-stalled")
+    assert alert.caused_by == (stall.id,)
