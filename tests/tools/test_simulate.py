@@ -11,6 +11,7 @@ from dataclasses import replace
 
 import pytest
 
+from sprawl.metadata.records import NoOpRecord, encode
 from sprawl.node.stamps_feature import stale_directory
 from tools.simulate.__main__ import command_of, report
 from tools.simulate.catching import caught_by, revealing_world
@@ -154,6 +155,12 @@ def test_every_mutant_fits_the_code_and_its_world_and_leaves_no_trace():
             with planted(mutant.beside) if mutant.beside else nullcontext(), planted(mutant):
                 pass
     assert len({mutant.name for mutant in MUTANTS}) == len(MUTANTS)
+
+
+def test_bug_is_planted_inside_a_decorated_function():
+    with planted(Mutant("decorated", "sprawl.metadata.records:encode", "record.MAX_VERSION", "1 // 0")):
+        with pytest.raises(ZeroDivisionError):
+            encode(NoOpRecord())
 
 
 def test_a_mutant_whose_target_is_gone_says_so() -> None:

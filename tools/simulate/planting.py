@@ -105,5 +105,6 @@ def _found(mutant: Mutant) -> FunctionType:
 def _plain(found: Any) -> FunctionType:
     if isinstance(found, property):
         found = found.fget
+    found = inspect.unwrap(found)  # a decorator's wrapper has the same code with and without the bug
     assert isinstance(found, FunctionType), "only functions can be mutated"
     return found
