@@ -158,9 +158,9 @@ def test_every_mutant_fits_the_code_and_its_world_and_leaves_no_trace():
 
 
 def test_bug_is_planted_inside_a_decorated_function():
-    with planted(Mutant("decorated", "sprawl.metadata.records:encode", "record.MAX_VERSION", "1 // 0")):
-        with pytest.raises(ZeroDivisionError):
-            encode(NoOpRecord())
+    bug = Mutant("decorated", "sprawl.metadata.records:encode", "record.MAX_VERSION", "1 // 0")
+    with planted(bug), pytest.raises(ZeroDivisionError):
+        encode(NoOpRecord())
 
 
 def test_a_mutant_whose_target_is_gone_says_so() -> None:
