@@ -15,6 +15,7 @@ MAX_TEXT_BYTES: Final = 2**15 - 1
 """Longest string. Compact lengths could be larger, but Kafka rejects them too."""
 MAX_UNCHECKED_BYTES: Final = MAX_TEXT_BYTES // 3
 """Up to this size, a string fits even if the three bytes of U+FFFD replace each of its bytes."""
+_MAX_DIGITS: Final = 20
 
 
 class InvalidFieldError(ValueError):
@@ -56,3 +57,11 @@ def decode_string(data: bytes | memoryview) -> str:
             f"a string has {size} bytes after its invalid UTF-8 is replaced; {MAX_TEXT_BYTES} is the limit"
         )
     return text
+
+
+def whole_number(text: str) -> int | None:
+    """Parses up to 20 ASCII digits, and returns None for other text.
+
+    `str.isdigit` is no guard for `int`, which raises `ValueError` for "²" and for more than 4,300 digits.
+    """
+    return int(text) if len(text) <= _MAX_DIGITS and text.isascii() and text.isdecimal() else None

@@ -19,6 +19,7 @@ from sprawl.contract.access import ProviderAnswer
 from sprawl.runtime import Runtime
 from sprawl.security.cluster_secrets import ClusterSecrets
 from sprawl.security.openid import CodeRefused, OpenIdProvider, ProviderUnavailable
+from sprawl_protocol.text import whole_number
 
 log = logging.getLogger(__name__)
 
@@ -99,8 +100,8 @@ class OpenIdLogin:
         return ("Location", location), ("Set-Cookie", self._logins.login_cookie(headers, "", 0)), *_PRIVATE
 
     def _is_old(self, state: str) -> bool:
-        began = state.partition(".")[0]
-        return not began.isdecimal() or not 0 <= self._runtime.clock.wall_ms() - int(began) <= _LOGIN_MS
+        began = whole_number(state.partition(".")[0])
+        return began is None or not 0 <= self._runtime.clock.wall_ms() - began <= _LOGIN_MS
 
     def _redirect_url(self, headers: Mapping[str, str]) -> str:
         scheme = "https" if self._logins.is_encrypted(headers) else "http"

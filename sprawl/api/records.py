@@ -42,7 +42,7 @@ from sprawl.reading.batches import StoredBatches
 from sprawl.reading.budget import size_of
 from sprawl.reading.left_out import LeftOut
 from sprawl.reading.reader import RecordReader
-from sprawl.schemas.errors import RegistryError, SchemaError
+from sprawl.schemas.errors import RegistryError, SchemaError, UnknownSchema
 from sprawl.schemas.exact_json import COMPACT, bytes_of_json, exact_number, write_json
 from sprawl.schemas.framing import RecordPart
 from sprawl.schemas.topic_subjects import TopicPart
@@ -94,9 +94,9 @@ class RecordRoutes(HttpRoutes):
         """Encodes parts that name a schema. Raises `Problem`."""
         try:
             return await self._cluster.readers.schemas.encode(topic, line, {})
-        except RegistryError as problem:
-            raise Problem(503, f"{position}: {problem}", Retry_After="1") from None
         except SchemaError as problem:
+            if isinstance(problem, RegistryError) and not isinstance(problem, UnknownSchema):
+                raise Problem(503, f"{position}: {problem}", Retry_After="1") from None
             raise Problem(422, f"{position}: {problem}") from None
 
     async def _check_schemas(self, call: ApiCall, topic: str, records: Sequence[PostedRecord]) -> None:

@@ -291,7 +291,9 @@ class Audit:
         )
 
     def done(self, requester: Requester, kind: str, names: Sequence[str]) -> None:
-        """Records that a client changed what `names` lists."""
+        """Records that a client changed what `names` lists, if anything."""
+        if not names:
+            return
         more = len(names) - 1
         subject = f"{names[0]} and {more} more" if more else names[0]
         principal, host = str(requester.principal), requester.client_host

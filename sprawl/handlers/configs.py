@@ -60,6 +60,7 @@ from sprawl_protocol.messages import (
     ListConfigResourcesResponse,
 )
 from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.text import whole_number
 
 log: Final = logging.getLogger(__name__)
 
@@ -148,7 +149,8 @@ class ConfigHandlers(ApiHandlers):
             case ConfigKind.BROKER:
                 if name == CLUSTER_WIDE:
                     return describe_all_brokers(self._settings, image)
-                broker = image.brokers.get(int(name)) if name.isascii() and name.isdecimal() else None
+                broker_id = whole_number(name)
+                broker = None if broker_id is None else image.brokers.get(broker_id)
                 if broker is not None and broker.fenced and name != self._settings.node_name:
                     return describe_fenced_broker(broker)
                 self._check_this_broker(name)

@@ -301,9 +301,9 @@ class ScramUserHandlers(ApiHandlers):
 
 def _described_user(user: str, times: int, infos: list[CredentialInfo]) -> DescribeUserScramCredentialsResult:
     if times > 1:
-        code, message = ErrorCode.DUPLICATE_RESOURCE, f"User {user} occurs {times} times in the request."
+        code, message = ErrorCode.DUPLICATE_RESOURCE, f"User {user:.200} occurs {times} times in the request."
     elif not infos:
-        code, message = ErrorCode.RESOURCE_NOT_FOUND, f"User {user} has no SCRAM credentials."
+        code, message = ErrorCode.RESOURCE_NOT_FOUND, f"User {user:.200} has no SCRAM credentials."
     else:
         return DescribeUserScramCredentialsResult(user=user, error_message=None, credential_infos=infos)
     return DescribeUserScramCredentialsResult(user=user, error_code=code, error_message=message)

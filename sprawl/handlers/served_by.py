@@ -38,6 +38,7 @@ from sprawl_protocol.items import Items
 from sprawl_protocol.message import Request, Response, Struct
 from sprawl_protocol.messages import OffsetFetchRequest, OffsetFetchResponse
 from sprawl_protocol.primitives import NO_ID
+from sprawl_protocol.text import whole_number
 
 _TIMEOUT: Final = 5.0
 """Seconds for requests that bring no timeout of their own."""
@@ -292,8 +293,9 @@ class CoordinatorOfTransaction(Coordinated):
         to_coordinator = _to_coordinator(handler, forwarder, CoordinatorKind.TRANSACTION, self.field, _TIMEOUT)
 
         def handle(context: RequestContext, request: Any) -> Any:
-            """Other nodes find the coordinator themselves."""
-            return (handler if context.peer is not None else to_coordinator)(context, request)
+            """Other nodes, and whoever lists several transactions as they do, find the coordinator themselves."""
+            is_routed = context.peer is not None or getattr(request, "transactions", None)
+            return (handler if is_routed else to_coordinator)(context, request)
 
         return handle
 
@@ -377,7 +379,10 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             repeatable=idempotent,
         )
         response: Any = response_type()
-        setattr(response, groups.answered, await split.ask(list(groups.of(request)), _TIMEOUT))
+        items = list(groups.of(request))
+        if isinstance(items[0], str):  # DeleteGroups answers a repeated name only once
+            items = list(dict.fromkeys(items))
+        setattr(response, groups.answered, await split.ask(items, _TIMEOUT))
         return response
 
     single = _to_coordinator(handler, forwarder, kind, field, _TIMEOUT)
@@ -387,8 +392,7 @@ def _to_coordinators(handler: Handler, forwarder: Forwarder, kind: CoordinatorKi
             return handler(context, request)
         groups = type(request).ITEMS[-1]
         requested = list(groups.of(request))
-        only_key: str = getattr(request, field, "")
-        if not requested and only_key:  # as older versions ask
+        if not requested and hasattr(request, field):  # older versions have a single key, which may be empty
             return single(context, request)
         if all(coordinator_of(item) in (forwarder.node_id, NOBODY) for item in requested):
             return handler(context, request)
@@ -434,10 +438,8 @@ class NamedBrokers:
 
     def _to_brokers(self, handler: Handler, forwarder: Forwarder) -> Handler:
         def node_of(resource: Any) -> int:
-            name = resource.resource_name
-            if resource.resource_type not in self.kinds or not (name.isascii() and name.isdecimal()):
-                return forwarder.node_id
-            return int(name) if int(name) in forwarder.alive() else forwarder.node_id
+            named = whole_number(resource.resource_name) if resource.resource_type in self.kinds else None
+            return named if named is not None and named in forwarder.alive() else forwarder.node_id
 
         async def ask(node: int, context: RequestContext, share: Any) -> list[Any]:
             (items,) = type(share).ITEMS
@@ -498,6 +500,8 @@ class EveryNode:
             )
             response: Any = None
             for outcome in outcomes:
+                if isinstance(outcome, ApiError) and not _retriable(outcome.code).retriable:
+                    return refused(context, request, outcome)
                 if isinstance(outcome, ClientError | ApiError):
                     away = ApiError(ErrorCode.COORDINATOR_NOT_AVAILABLE, f"A node does not answer: {outcome}")
                     return refused(context, request, away)

@@ -83,6 +83,7 @@ from sprawl_protocol.messages.share_state import (
     ReadStateSummaryResult,
     StateResult,
 )
+from sprawl_protocol.primitives import INT64_MAX
 
 _LONGEST_MEMBER_ID: Final = 36
 
@@ -355,7 +356,7 @@ def _offset(
         if state.finished_records != UNKNOWN_OFFSET:
             answer.start_offset = state.start_offset
             if end is not None:
-                answer.lag = max(end - state.start_offset - state.finished_records, 0)
+                answer.lag = min(max(end - state.start_offset - state.finished_records, 0), INT64_MAX)
     return answer
 
 

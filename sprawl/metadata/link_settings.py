@@ -28,6 +28,7 @@ from sprawl.config.delays import PROGRESS_GROUP
 from sprawl.metadata.image import INTERNAL_TOPICS, METADATA_TOPIC, ConfigKind, MetadataImage, StoredSettings
 from sprawl.wire.sasl import AWS_MSK_IAM, MECHANISMS, OAUTHBEARER
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import whole_number
 
 _NAME: Final = re.compile(r"[a-zA-Z0-9._-]{1,100}", re.ASCII)
 _LAST_PORT: Final = 65_535
@@ -254,16 +255,17 @@ def check_link_name(name: str) -> None:
 
 
 def _address(text: str) -> tuple[str, int]:
-    host, _, port = text.rpartition("://")[2].rstrip("/").rpartition(":")
-    if not host or not (port.isascii() and port.isdecimal()) or int(port) > _LAST_PORT:
+    host, _, digits = text.rpartition("://")[2].rstrip("/").rpartition(":")
+    port = whole_number(digits)
+    if not host or port is None or port > _LAST_PORT:
         raise _invalid(f"bootstrap.servers: {text!r} is no address: use HOST:PORT, such as kafka-1:9092")
-    return host.strip("[]"), int(port)
+    return host.strip("[]"), port
 
 
 def _any_of(name: str, patterns: tuple[str, ...]) -> re.Pattern[str]:
     try:
         return re.compile("|".join(f"(?:{re.compile(pattern).pattern})" for pattern in patterns))
-    except re.error as problem:
+    except (re.error, OverflowError, RecursionError) as problem:
         raise _invalid(f"{name}: {','.join(patterns)} is no regular expression: {problem}") from None
 
 

@@ -25,6 +25,7 @@ from sprawl_protocol.messages import (
     ListConfigResourcesRequest,
     ListConfigResourcesResponse,
 )
+from sprawl_protocol.text import whole_number
 
 CLIENT_METRICS: Final = "client-metrics"
 KINDS: Final = {"topic": 2, "broker": 4, CLIENT_METRICS: 16, "group": 32}
@@ -151,7 +152,7 @@ def _default(kind: str, setting: DescribeConfigsResourceResult, sources: Contain
 
 def _whom(kind: str, name: str) -> int | None:
     """A broker answers for its own settings only."""
-    return int(name) if kind == "broker" and name.isdecimal() else None
+    return whole_number(name) if kind == "broker" else None
 
 
 async def topic_settings(

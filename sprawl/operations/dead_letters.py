@@ -31,6 +31,7 @@ from sprawl_protocol.compression import Codec
 from sprawl_protocol.errors import ErrorCode, ProtocolError
 from sprawl_protocol.messages import PartitionData
 from sprawl_protocol.records import Record
+from sprawl_protocol.text import whole_number
 
 MOST: Final = 1000
 """Letters that are read at once."""
@@ -115,7 +116,7 @@ def _letter_of(part: Partition, record: Record, family: _Family, headers: Mappin
         offset,
         _first(headers, family.who),
         _first(headers, family.why),
-        int(tries) if tries.isdigit() else None,
+        whole_number(tries.decode(errors="replace")),
         family.sparse,
     )
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from sprawl.schemas.errors import NotFramed
+from sprawl_protocol.text import whole_number
 
 if TYPE_CHECKING:
     from sprawl_protocol.records import Record
@@ -84,8 +85,8 @@ class SchemaName:
     @classmethod
     def parse(cls, text: str) -> SchemaName:
         schema, _, message = text.strip().partition("#")
-        if schema.isascii() and schema.isdecimal():
-            return cls(int(schema), message)
+        if (schema_id := whole_number(schema)) is not None:
+            return cls(schema_id, message)
         try:
             return cls(UUID(schema), message)
         except ValueError:

@@ -26,6 +26,7 @@ from typing import Any, Final, Protocol
 
 from sprawl.schemas.exact_json import write_json
 from sprawl.schemas.text_search import folded
+from sprawl_protocol.text import whole_number
 
 ROOTS: Final = ("key", "value", "headers", "partition", "offset", "timestamp")
 MOST_CHARACTERS: Final = 2000
@@ -209,8 +210,8 @@ class _FilterParser:
             elif self._takes("["):
                 if self._kind == "text":
                     steps.append(self._unquoted())
-                elif self._kind == "number" and self._token.isdecimal():
-                    steps.append(int(self._token))
+                elif self._kind == "number" and (index := whole_number(self._token)) is not None:
+                    steps.append(index)
                     self._next()
                 else:
                     raise self._wrong('[0] or ["name"] is due, not')

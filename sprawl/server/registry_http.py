@@ -85,7 +85,8 @@ class RegistryHttp:
 def _page(status: int, body: str, asked: Mapping[str, str]) -> HttpPage:
     accepted = [each.partition(";")[0].strip() for each in asked.get("accept", "").split(",")]
     kind = next((each for each in accepted if each in _TYPES[1:]), _TYPE)
-    return HttpPage(status, kind, body.encode())
+    # An error may quote half a surrogate pair from an escape within a schema. JSON needs it as an escape again.
+    return HttpPage(status, kind, body.encode(errors="backslashreplace"))
 
 
 def _refusal(code: int, message: str, headers: tuple[tuple[str, str], ...] = ()) -> HttpPage:
