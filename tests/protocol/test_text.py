@@ -14,7 +14,7 @@ from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.invalid_fields import naming_invalid_field
 from sprawl_protocol.layout import UnsupportedField, interpret, interpret_build
 from sprawl_protocol.message import Struct
-from sprawl_protocol.text import InvalidFieldError
+from sprawl_protocol.text import InvalidFieldError, whole_number
 
 
 def heartbeat_with_group(group: bytes, version: int) -> bytes:
@@ -64,3 +64,8 @@ def test_other_encoding_errors_keep_their_type() -> None:
     request = m.HeartbeatRequest(group_instance_id="static")
     with pytest.raises(UnsupportedField), naming_invalid_field(request):
         request.build(0)
+
+
+@pytest.mark.parametrize("text", ["", "-1", "²", "\u0663", " 1", "9" * 5000], ids=lambda text: ascii(text[:5]))
+def test_only_a_few_ascii_digits_are_a_whole_number(text: str) -> None:
+    assert (whole_number(text), whole_number("007")) == (None, 7)
