@@ -285,7 +285,14 @@ class RemoveDelegationTokenRecord(MetadataRecord, key=26, versions="0", flexible
     token_id: str = field(string, default="")
 
 
-_WITH_CLIENT_TEXT: Final = (ConfigRecord, AccessControlEntryRecord, UserScramCredentialRecord, ClientQuotaRecord)
+_WITH_CLIENT_TEXT: Final = (
+    ConfigRecord,
+    AccessControlEntryRecord,
+    ClientQuotaRecord,
+    DelegationTokenRecord,
+    UserScramCredentialRecord,
+    RemoveUserScramCredentialRecord,
+)
 """Controllers up to 0.6.0 could write these with strings that no broker can parse."""
 
 

@@ -14,12 +14,9 @@ from sprawl.security.name_protection import OVERRIDE, NameProtection, explain_lo
 from sprawl_protocol.errors import ErrorCode
 
 
-async def check_new_name(
-    cluster: ClusterQueries, old: str, new: str, *, drop_protection: bool, may_be_unknown: bool = False
-) -> list[str]:
-    """Returns warnings about accepted losses. Raises `ClusterRefusedError` if the records would lose protection.
-
-    It also does so if the user may not describe masks and ACLs, unless they `may_be_unknown`."""
+async def check_new_name(cluster: ClusterQueries, old: str, new: str, *, drop_protection: bool) -> list[str]:
+    """Returns warnings about accepted losses. Raises `ClusterRefusedError` if the records would lose protection,
+    or if the user may not describe masks and ACLs."""
     if old == new:
         return []
     try:
@@ -31,7 +28,7 @@ async def check_new_name(
             f"The masks and ACLs of {old} were not compared with those of {new}, because that requires DESCRIBE and "
             "DESCRIBE_CONFIGS on the cluster."
         )
-        if drop_protection or may_be_unknown:
+        if drop_protection:
             return [unknown]
         raise ClusterRefusedError(f"{unknown} Run the command as such a user, or add {OVERRIDE}.", DENIED) from error
     if losses and not drop_protection:

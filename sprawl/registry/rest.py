@@ -127,6 +127,10 @@ class RegistryApi:
             result = route.do(self, RestCall(access, parts, query, _body(request.body)))
         except RegistryRefusal as refusal:
             return RestAnswer(refusal.status, {"error_code": refusal.code, "message": refusal.message})
+        except UnicodeEncodeError as problem:  # `_body` has checked all text, except for escapes inside a schema
+            character = f"U+{ord(problem.object[problem.start]):04X}"
+            message = f"schema is not valid Unicode: it escapes half a surrogate pair ({character})"
+            return RestAnswer(400, {"error_code": 400, "message": f"{message}; remove it, or send the whole character"})
         except (KeyError, TypeError, AttributeError, ValueError, RecursionError) as problem:
             return RestAnswer(422, {"error_code": 422, "message": f"the request cannot be understood: {problem!r}"})
         records: Sequence[SchemaRecord] = ()

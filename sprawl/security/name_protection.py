@@ -1,7 +1,7 @@
 """Finds the protection that records would lose under a new topic name, because masks and ACLs apply to names.
 
-Every operation that renames records uses this rule: `topic undelete --as`, `tier undelete` and `topic import --to`.
-It stops and lists the losses, unless the user accepts them.
+Every operation that renames records uses this rule: `topic undelete --as`, `tier undelete`, `topic import --to` and
+`topic redrive --into`. It stops and lists the losses, unless the user accepts them.
 """
 
 from __future__ import annotations
@@ -56,9 +56,10 @@ class NameProtection:
         ]
         if not paths:
             return []
+        # The current rules are repeated, because a dynamic value replaces those in the brokers' configuration files.
         rules = ",".join([*self.masks, *(f"{new}:{path}" for path in paths)])
         command = shlex.join(
-            ["sprawl-admin", "config", "alter", "broker", "", "--set", f"sprawl.masked.fields={rules}"]
+            ["sprawl-admin", "config", "alter", "broker", "", "--append", f"sprawl.masked.fields={rules}"]
         )
         return [ProtectionLoss(f"the mask of {', '.join(paths)} would no longer apply", (command,))]
 

@@ -260,6 +260,11 @@ def test_link_follows_and_verifies_with_the_documented_permissions(broker):
     assert_documented("how-to/from-kafka.md", "`READ` and `DESCRIBE_CONFIGS` on topics, `DESCRIBE` on groups")
 
 
+def advice_in(result):
+    prefix = "    sprawl-admin "
+    return [line.removeprefix(prefix) for line in result.stderr.splitlines() if line.startswith(prefix)]
+
+
 def test_tier_undelete_stops_until_its_advice_has_protected_the_new_name(broker, tmp_path):
     place = Place(tmp_path / "bucket")
     place.fill()
@@ -268,7 +273,7 @@ def test_tier_undelete_stops_until_its_advice_has_protected_the_new_name(broker,
     undelete = f"tier undelete orders --from {place.url} --yes"
     broker.must_run(
         "admin",
-        "config alter broker '' --set sprawl.masked.fields=orders:value",
+        "config alter broker '' --append sprawl.masked.fields=orders:value",
         "acl create User:intern read --topic orders --deny",
     )
     broker.permit("write,create --topic orders-undeleted", "alter --cluster")
@@ -278,9 +283,8 @@ def test_tier_undelete_stops_until_its_advice_has_protected_the_new_name(broker,
     stopped = broker.run("tested", undelete)
     assert stopped.exit_code == REFUSED
     assert "orders-undeleted" not in broker.run("admin", "topic list").output
-    advice = [line.strip() for line in stopped.stderr.splitlines() if line.startswith("    sprawl-admin")]
-    assert len(advice) == 2
-    broker.must_run("admin", *(command.removeprefix("sprawl-admin ") for command in advice))
+    assert len(advice_in(stopped)) == 2
+    broker.must_run("admin", *advice_in(stopped))
     broker.must_run("tested", undelete)
 
     broker.permit("read --topic orders-undeleted")
@@ -294,3 +298,26 @@ def test_import_under_another_name_stops_at_a_lost_deny(broker, tmp_path):
     assert broker.run("admin", command).exit_code == REFUSED
     accepted = broker.run("admin", f"{command} --drop-protection")
     assert (accepted.exit_code, "warning: the ACL" in accepted.stderr) == (0, True)
+
+
+def test_redrive_into_another_topic_stops_at_a_lost_mask(broker):
+    broker.must_run(
+        "admin",
+        "config alter broker '' --append sprawl.masked.fields=cards:value",
+        "topic create cards.failed",
+        "topic create retries",
+        "topic produce cards.failed --value 4000 --header __connect.errors.topic=cards "
+        "--header __connect.errors.partition=0 --header __connect.errors.offset=0",
+    )
+    stopped = broker.run("admin", "topic redrive cards.failed --into retries --yes")
+    assert (stopped.exit_code, "the mask of value" in stopped.stderr) == (REFUSED, True)
+    assert broker.run("admin", "topic consume retries").stdout == ""
+
+
+def test_advice_of_two_errors_can_be_followed_in_any_order(broker, tmp_path):
+    broker.must_run("admin", "config alter broker '' --append sprawl.masked.fields=patients:key")
+    log_dir = kafka(tmp_path / "patients-0", s0=batch(0, "a"))
+    imports = [f"topic import --kafka-log-dir {log_dir} --to {name}" for name in ("first", "second")]
+    for error in [broker.run("admin", command) for command in imports]:
+        broker.must_run("admin", *advice_in(error))
+    broker.must_run("admin", *imports)

@@ -75,6 +75,15 @@ def test_a_schema_that_is_no_text_is_refused_with_the_remedy() -> None:
     assert "put the JSON of the schema into a string" in answer[1]["message"]
 
 
+@pytest.mark.parametrize(
+    ("kind", "schema"), [("AVRO", record(NAME) | {"doc": "x\ud83d"}), ("JSON", {"type": "string", "title": "x\ud83d"})]
+)
+def test_half_a_surrogate_pair_escaped_inside_a_schema_is_rejected_with_the_field(kind, schema):
+    body = {"schema": json.dumps(schema), "schemaType": kind}
+    status, error = AskedRegistry().ask("POST", "/subjects/users-value/versions", body)
+    assert (status, error["message"].partition(":")[0]) == (400, "schema is not valid Unicode")
+
+
 def test_a_refused_schema_names_the_field() -> None:
     registry = AskedRegistry()
     registry.register("users-value", record(NAME))

@@ -75,7 +75,7 @@ def test_wording_lists_each_loss_with_its_command():
     assert explain_losses(OLD, NEW, losses(["pay:value.card"], ["deny User:bob read pay 10.0.0.0/8"])).splitlines() == [
         "The records of pay would lose protection under the name pay-undeleted, so nothing was changed:",
         "- the mask of value.card would no longer apply",
-        "    sprawl-admin config alter broker '' --set sprawl.masked.fields=pay:value.card,pay-undeleted:value.card",
+        "    sprawl-admin config alter broker '' --append sprawl.masked.fields=pay:value.card,pay-undeleted:value.card",
         '- the ACL "deny User:bob read on topic pay from 10.0.0.0/8" would no longer apply',
         "    sprawl-admin acl create User:bob read --topic pay-undeleted --host 10.0.0.0/8 --deny",
         "Run these commands first, choose a name that has the same protection, or add --drop-protection.",

@@ -62,6 +62,10 @@ def config_alter(
         list[str] | None,
         Option("--unset", "-u", help="Restore the default of this setting; may be repeated.", metavar="KEY"),
     ] = None,
+    append: Annotated[
+        list[str] | None,
+        Option("--append", help="Add items to a list setting; may be repeated.", metavar="KEY=ITEM[,...]"),
+    ] = None,
     dry_run: DryRun = False,
 ) -> None:
     """Change settings, or restore their defaults.
@@ -70,11 +74,16 @@ def config_alter(
     """
     changes: dict[str, str | None] = dict.fromkeys(unset or ())
     changes.update(settings_in(settings or ()))
+    if append and changes:
+        fail("--append cannot be combined with --set or --unset: run two commands.", USAGE)
+    for addition in append or ():
+        for key, items in settings_in([addition]).items():
+            changes[key] = f"{changes[key]},{items}" if key in changes else items
     if not changes:
         fail("Nothing to change: add --set KEY=VALUE or --unset KEY.", USAGE)
     if kind is ResourceKind.TOPIC:
         run(where, partial(warn_of_unread, question=lambda readers: readers.before_settings(name, changes)))
-    run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run))
+    run(where, lambda session: alter_settings(session, kind, name, changes, only_check=dry_run, append=bool(append)))
     click.echo(f"{kind} {name}: " + ("would be changed" if dry_run else "changed"))
     queue = changes.get(DEAD_LETTER_QUEUE)
     if queue and (problem := run(where, lambda session: dead_letter_problem(session, queue))):

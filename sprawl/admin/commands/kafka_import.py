@@ -104,11 +104,9 @@ def topic_import(
 
     async def work(session: Session) -> tuple[list[ImportedPartition], list[str]]:
         """Returns a row for each partition, and the groups that continue in this cluster."""
-        if to is not None and sources:  # the former name is usually that of another cluster, so unknown rules only warn
+        if to is not None and sources:
             former = sources[0].kafka.topic
-            for warning in await check_new_name(
-                session, former, to, drop_protection=drop_protection, may_be_unknown=True
-            ):
+            for warning in await check_new_name(session, former, to, drop_protection=drop_protection):
                 click.echo(f"warning: {warning}", err=True)
         rows = await imported(session, sources, request, lambda size: update(advance=size), execute=yes)
         left_out = {row.topic for row in rows if row.state == LEFT_OUT}

@@ -41,6 +41,7 @@ from sprawl.operations.errors import PARTIAL, USAGE
 from sprawl.operations.listings import list_topics
 from sprawl.operations.partitions import set_replicas
 from sprawl.operations.record_reading import StartPosition
+from sprawl.operations.renaming import check_new_name
 from sprawl.operations.topic_description import full_description
 from sprawl.operations.topics import (
     add_partitions,
@@ -358,6 +359,7 @@ def topic_redrive(
         str,
         Option("--into", help="Target topic. Default: the original topic of each letter.", complete=completion.topics),
     ] = "",
+    drop_protection: DropProtection = False,
     yes: Yes = False,
     output: OutputOption = None,
 ) -> None:
@@ -375,6 +377,10 @@ def topic_redrive(
             letters = await LetterSource(session).letters_at(topic, wanted)
         else:
             letters = await read_letters(session, topic, StartPosition(offset=first), partition)
+        if into:
+            for former in sorted({topic if letter.origin is None else letter.origin[0] for letter in letters}):
+                for warning in await check_new_name(session, former, into, drop_protection=drop_protection):
+                    click.echo(f"warning: {warning}", err=True)
         returns = await plan_redrive(LetterSource(session), letters, into)
         done = await redrive(session, returns) if yes else 0
         return [planned.row(with_reason=True) for planned in returns], done
