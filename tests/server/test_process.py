@@ -51,6 +51,9 @@ class StandIn:
     def faults(self) -> tuple[str, ...]:
         return ()
 
+    def stall(self) -> str:
+        return ""
+
     def on_built(self, callback: object) -> None:
         """It builds nothing."""
 
@@ -147,6 +150,21 @@ def test_a_node_that_was_taken_over_waits_and_tells_the_reason(
     assert run() == 0
     assert reasons == ["another node has taken over"]
     assert "node failed" not in capsys.readouterr().err
+
+
+def test_stalled_controller_is_not_ready(node):
+    node.fails = True
+    node.stall = lambda _: "controller 1 has not committed"
+    statuses = []
+
+    async def stop(stopped):
+        around = process_around(stopped, BrokerConfig.of({}))
+        around._started, around._stopping, around._failed = True, False, False
+        statuses.append((stopped.ready, around._ready().ok, around._ready().reason))
+
+    node.stop = stop
+    run()
+    assert statuses == [(True, False, "controller 1 has not committed")]
 
 
 def test_a_node_that_is_taken_over_during_its_start_takes_nothing_back(node: type[StandIn]) -> None:
