@@ -22,6 +22,16 @@ class InvalidFieldError(ValueError):
     """A field has a value that cannot be stored or forwarded. The message names the field."""
 
 
+class ReplacementOverflowError(ProtocolError):
+    """A well-formed message has a string that is too long once its invalid UTF-8 is replaced."""
+
+    def __init__(self, data: bytes, size: int) -> None:
+        super().__init__(
+            f"a string has {size} bytes after its invalid UTF-8 is replaced; {MAX_TEXT_BYTES} is the limit"
+        )
+        self.data = data
+
+
 def is_unicode(text: str) -> bool:
     """Returns False for text with a lone surrogate, which JSON escapes and undecodable arguments produce."""
     if text.isascii():
@@ -49,13 +59,11 @@ def check_text(text: str, field: str, max_bytes: int | None = MAX_TEXT_BYTES) ->
 def decode_string(data: bytes | memoryview) -> str:
     """Decodes a string of a message. Invalid UTF-8 becomes U+FFFD, as in Kafka, because some clients send Latin-1.
 
-    Raises `ProtocolError` if the replacements make the string too long to be encoded again.
+    Raises `ReplacementOverflowError` if the replacements make the string too long to be encoded again.
     """
     text = str(data, "utf-8", "replace")
     if len(data) > MAX_UNCHECKED_BYTES and (size := len(text.encode())) > MAX_TEXT_BYTES:
-        raise ProtocolError(
-            f"a string has {size} bytes after its invalid UTF-8 is replaced; {MAX_TEXT_BYTES} is the limit"
-        )
+        raise ReplacementOverflowError(bytes(data), size)
     return text
 
 

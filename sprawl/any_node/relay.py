@@ -40,6 +40,7 @@ from sprawl_protocol.errors import ApiError, ErrorCode, ProtocolError
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import ApiVersionsRequest, EnvelopeResponse
 from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.text import InvalidFieldError
 
 log = logging.getLogger(__name__)
 
@@ -263,7 +264,7 @@ class _Relay:
         number = self._correlation_id = self._correlation_id % _LARGEST_ID + 1
         try:
             frames = frame_request(number, _name_of(context), relayed.request, context.api_version)
-        except (struct.error, ProtocolError):
+        except (struct.error, ProtocolError, InvalidFieldError):
             return _dropped(relayed, _invalid_request())
         except Exception:  # noqa: BLE001 - all are logged
             return _dropped(relayed, logged_failure(f"client {context.client_host}", relayed.request))

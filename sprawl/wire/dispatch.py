@@ -22,6 +22,7 @@ from sprawl_protocol.framing import parse_request_header
 from sprawl_protocol.message import Request, Response
 from sprawl_protocol.messages import REQUESTS, ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse
 from sprawl_protocol.primitives import Buffer
+from sprawl_protocol.text import ReplacementOverflowError
 
 if TYPE_CHECKING:
     from sprawl.security.listener_tls import ServerContext
@@ -307,7 +308,10 @@ class Dispatcher:
             raise ProtocolError(f"API key {api_key} is not served on controller listener {connection.listener}")
         served = self._served_version(api_key, header.api_version)
         version = served.version
-        request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
+        try:
+            request = served.parse(frame, header.body) if version == header.api_version else ApiVersionsRequest()
+        except ReplacementOverflowError as overflow:
+            return _rejected_for_text(bytes(frame[header.body :]), served, correlation_id, overflow)
         if api_key == _API_VERSIONS:
             _note_software(connection, cast("ApiVersionsRequest", request))
         if connection.relayed is None:
@@ -434,6 +438,16 @@ class Pending:
     def refusal(self, error: ApiError) -> Response:
         """Raises `Hangup` where the API has no field that could carry the refusal."""
         return _refusal(self.request, self.served.version, error)
+
+
+def _rejected_for_text(
+    body: bytes, served: ServedVersion, correlation_id: int, overflow: ReplacementOverflowError
+) -> Pending:
+    """Answers with INVALID_REQUEST, because a client would retry after a disconnect. The response may repeat the
+    string, so question marks replace it. Raises `ProtocolError` if another string overflows, too."""
+    request = served.parse(body.replace(overflow.data, b"?" * len(overflow.data)), 0)
+    error = ApiError(ErrorCode.INVALID_REQUEST, str(overflow))
+    return Pending(request, served, correlation_id, _refusal(request, served.version, error))
 
 
 def _refusal(request: Request, version: int, error: ApiError) -> Response:

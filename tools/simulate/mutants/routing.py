@@ -12,14 +12,29 @@ _RELAY: Final = "sprawl.any_node.relay:_Relay"
 _PRODUCE: Final = "sprawl.any_node.produce:AnyNodeProduce"
 _RECEIVING: Final = "sprawl.wire.connection:Connection.buffer_updated"
 _RIGHTS: Final = "sprawl.node.rights_feature:RightsFeature"
+_UNCHECKED_TEXT: Final = Mutant(
+    "",
+    "sprawl_protocol.text:decode_string",
+    "> MAX_TEXT_BYTES",
+    "< 0",
+    also=Mutant("", "sprawl_protocol.text:check_text", "size > max_bytes", "False"),
+)
+"""Relays oversized strings, as brokers of 0.6.0 do."""
 _BY_SCENE: Final[dict[scenes.Scene, list[Mutant]]] = {
     scenes.odd_requests: [
-        Mutant("odd-name-ends-writer", f"{_RELAY}._frames_of", "return _dropped(relayed, _invalid_request())", "raise"),
+        Mutant(
+            "odd-name-ends-writer",
+            f"{_RELAY}._frames_of",
+            "return _dropped(relayed, _invalid_request())",
+            "raise",
+            beside=_UNCHECKED_TEXT,
+        ),
         Mutant(
             "odd-name-ends-relay",
             "sprawl.wire.pipeline:Pipeline._start_next",
             "connection.context.relayed is None",
             "True",
+            beside=_UNCHECKED_TEXT,
         ),
         Mutant("largest-request-ends-relay", _RECEIVING, "self._reader.max_frame = _LARGEST_RELAYED", "pass"),
     ],
