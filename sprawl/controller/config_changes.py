@@ -39,6 +39,7 @@ from sprawl.metadata.own_settings import (
 from sprawl.metadata.records import MetadataRecord
 from sprawl.metadata.settings import obeys
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import MAX_TEXT_BYTES
 
 _DEFINITIONS: Final[Mapping[ConfigKind, Mapping[str, Definition]]] = {
     ConfigKind.TOPIC: TOPIC_DEFINITIONS,
@@ -53,8 +54,6 @@ _GROUP_CAPABILITIES: Final = {
 }
 _MIN_IN_SYNC: Final = "min.insync.replicas"
 _PER_ADDRESS: Final = "max.connections.per.ip"
-_BYTES_MOST: Final = 32_767
-"""Greatest length of a value, as in Kafka: older versions of DescribeConfigs have no room for more."""
 
 
 class ConfigOperation(IntEnum):
@@ -165,8 +164,8 @@ def _records(
     wanted = {name: value.strip() for name, value in wanted.items()}
     present = image.config(target.kind, target.name)
     for name, value in wanted.items():
-        if value != present.get(name) and len(value.encode()) > _BYTES_MOST:
-            raise ApiError(ErrorCode.INVALID_CONFIG, f"The value of {name} would exceed {_BYTES_MOST} bytes.")
+        if value != present.get(name) and len(value.encode()) > MAX_TEXT_BYTES:
+            raise ApiError(ErrorCode.INVALID_CONFIG, f"The value of {name} would exceed {MAX_TEXT_BYTES} bytes.")
     match target.kind:
         case ConfigKind.TOPIC:
             before = JudgedTopic.present(image, inherited, target.name)

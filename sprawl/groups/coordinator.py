@@ -42,10 +42,10 @@ from sprawl.internal_topics.keyed_log import TransactionEnd
 from sprawl.partitions.waiting import Commit
 from sprawl.security.reserved_names import check_group_for_applications, check_offsets_may_change
 from sprawl_protocol.errors import ApiError, ErrorCode
+from sprawl_protocol.text import MAX_TEXT_BYTES
 
 log: Final = logging.getLogger(__name__)
 
-_LONGEST_TEXT: Final = 32_767
 _LONGEST_ID_PREFIX: Final = 255
 
 
@@ -353,8 +353,8 @@ def _check_group_id(group_id: str) -> None:
 def _check_storable(*texts: str | None) -> None:
     """Raises `ApiError` if a text is too long for Kafka's record formats."""
     for text in texts:
-        if text is not None and len(text) > _LONGEST_TEXT // 4 and len(text.encode()) > _LONGEST_TEXT:
+        if text is not None and len(text) > MAX_TEXT_BYTES // 4 and len(text.encode()) > MAX_TEXT_BYTES:
             raise ApiError(
                 ErrorCode.INVALID_REQUEST,
-                f"text of {len(text)} characters ({text[:20]!r}...) is too long: the limit is {_LONGEST_TEXT} bytes",
+                f"text of {len(text)} characters ({text[:20]!r}...) is too long: the limit is {MAX_TEXT_BYTES} bytes",
             )

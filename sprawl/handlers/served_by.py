@@ -293,7 +293,7 @@ class CoordinatorOfTransaction(Coordinated):
         to_coordinator = _to_coordinator(handler, forwarder, CoordinatorKind.TRANSACTION, self.field, _TIMEOUT)
 
         def handle(context: RequestContext, request: Any) -> Any:
-            """Other nodes, and whoever lists several transactions as they do, find the coordinator themselves."""
+            """Brokers send their requests, including the batched form, directly to the coordinator."""
             is_routed = context.peer is not None or getattr(request, "transactions", None)
             return (handler if is_routed else to_coordinator)(context, request)
 

@@ -22,8 +22,7 @@ from sprawl.transactions.metadata import (
 )
 from sprawl.transactions.shard import TransactionShard
 from sprawl_protocol.errors import ApiError, ErrorCode
-
-_LONGEST_ID: Final = 32_767
+from sprawl_protocol.text import MAX_TEXT_BYTES
 
 _MOST_CLIENTS: Final = 10_000
 
@@ -170,10 +169,11 @@ def _passes(wanted: TransactionFilter, transactional_id: str, metadata: Transact
 def _check_id(transactional_id: str) -> None:
     if not transactional_id:
         raise ApiError(ErrorCode.INVALID_REQUEST, "the transactional id must not be empty")
-    if len(transactional_id.encode()) > _LONGEST_ID:
+    if len(transactional_id.encode()) > MAX_TEXT_BYTES:
         raise ApiError(
             ErrorCode.INVALID_REQUEST,
-            f"a transactional id of {len(transactional_id)} characters is too long: the limit is {_LONGEST_ID} bytes",
+            f"a transactional id of {len(transactional_id)} characters is too long: "
+            f"the limit is {MAX_TEXT_BYTES} bytes",
         )
 
 
