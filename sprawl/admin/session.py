@@ -451,6 +451,16 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
     """Connects, does the work and disconnects. Ends the command with a message if that fails.
 
     Repeats the work after passing errors, unless it may run only `once` because it prints or reads as it goes."""
+    try:
+        return run_or_raise(target, work, once=once)
+    except ClusterRefusedError as problem:
+        fail_by(problem)
+    except struct.error as problem:
+        fail(f"a number is too large or too small for Kafka's protocol: {problem}", USAGE)
+
+
+def run_or_raise(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool = False) -> T:
+    """Like `run`, but raises `ClusterRefusedError` instead of ending the command."""
 
     async def whole() -> T:
         session = await connected(target)
@@ -459,12 +469,7 @@ def run(target: Target, work: Callable[[Session], Awaitable[T]], *, once: bool =
         finally:
             await session.close()
 
-    try:
-        return asyncio.run(whole())
-    except ClusterRefusedError as problem:
-        fail_by(problem)
-    except struct.error as problem:
-        fail(f"a number is too large or too small for Kafka's protocol: {problem}", USAGE)
+    return asyncio.run(whole())
 
 
 async def connected(target: Target) -> Session:

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from operator import attrgetter
 from pathlib import Path
 
 from sprawl.admin.kafka_logs import KafkaPartition
-from sprawl.admin.session import connected
+from sprawl.admin.session import run_or_raise
 from sprawl.admin.target import Target
 from sprawl.objects.store import ObjectStore
 from sprawl.operations.errors import CONFLICT, NOT_FOUND, UNHEALTHY, UNREACHABLE, ClusterRefusedError
@@ -53,25 +53,15 @@ def check_protection(
     """Returns warnings. Raises `ClusterRefusedError` if the records would lose masks or ACLs under the new `name`.
 
     A plan also works without a cluster, because the bucket may be that of a lost one."""
-    former_names = sorted({note.topic for note in notes if note.topic})
+    former_names = {note.topic for note in notes if note.topic}
     if not former_names and not drop_protection:
         raise ClusterRefusedError(
             "The trash does not record the name of this topic, so its masks and ACLs are unknown. "
             f"Protect {name} as required, then add {OVERRIDE}."
         )
-
-    async def check() -> list[str]:
-        session = await connected(target)
-        try:
-            warnings = []
-            for former in former_names:
-                warnings += await check_new_name(session, former, name, drop_protection=drop_protection)
-            return warnings
-        finally:
-            await session.close()
-
+    check = partial(check_new_name, former_names=former_names, new=name, drop_protection=drop_protection)
     try:
-        return asyncio.run(check())
+        return run_or_raise(target, check, once=True)
     except ClusterRefusedError as error:
         if is_plan and error.exit_code == UNREACHABLE:
             return [f"masks and ACLs were not checked, because the cluster is unreachable: {error}"]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Set
 
 from sprawl.operations.acls import Rule, What, entries
 from sprawl.operations.cluster_queries import ClusterQueries
@@ -14,11 +14,18 @@ from sprawl.security.name_protection import OVERRIDE, NameProtection, explain_lo
 from sprawl_protocol.errors import ErrorCode
 
 
-async def check_new_name(cluster: ClusterQueries, old: str, new: str, *, drop_protection: bool) -> list[str]:
+async def check_new_name(
+    cluster: ClusterQueries, former_names: Set[str], new: str, *, drop_protection: bool
+) -> list[str]:
     """Returns warnings about accepted losses. Raises `ClusterRefusedError` if the records would lose protection,
     or if the user may not describe masks and ACLs."""
-    if old == new:
-        return []
+    warnings = []
+    for old in sorted(former_names - {new}):
+        warnings += await _compare_names(cluster, old, new, drop_protection=drop_protection)
+    return warnings
+
+
+async def _compare_names(cluster: ClusterQueries, old: str, new: str, *, drop_protection: bool) -> list[str]:
     try:
         losses = (await _protection_of(cluster, (old, new))).losses(old, new)
     except ClusterRefusedError as error:

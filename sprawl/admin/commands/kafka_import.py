@@ -104,9 +104,9 @@ def topic_import(
 
     async def work(session: Session) -> tuple[list[ImportedPartition], list[str]]:
         """Returns a row for each partition, and the groups that continue in this cluster."""
-        if to is not None and sources:
-            former = sources[0].kafka.topic
-            for warning in await check_new_name(session, former, to, drop_protection=drop_protection):
+        if to is not None:
+            former_names = {source.kafka.topic for source in sources}
+            for warning in await check_new_name(session, former_names, to, drop_protection=drop_protection):
                 click.echo(f"warning: {warning}", err=True)
         rows = await imported(session, sources, request, lambda size: update(advance=size), execute=yes)
         left_out = {row.topic for row in rows if row.state == LEFT_OUT}

@@ -378,9 +378,9 @@ def topic_redrive(
         else:
             letters = await read_letters(session, topic, StartPosition(offset=first), partition)
         if into:
-            for former in sorted({topic if letter.origin is None else letter.origin[0] for letter in letters}):
-                for warning in await check_new_name(session, former, into, drop_protection=drop_protection):
-                    click.echo(f"warning: {warning}", err=True)
+            origins = {topic if letter.origin is None else letter.origin[0] for letter in letters}
+            for warning in await check_new_name(session, origins, into, drop_protection=drop_protection):
+                click.echo(f"warning: {warning}", err=True)
         returns = await plan_redrive(LetterSource(session), letters, into)
         done = await redrive(session, returns) if yes else 0
         return [planned.row(with_reason=True) for planned in returns], done
